@@ -16,15 +16,16 @@ from collections import deque
 from collections.abc import Iterator
 from functools import partial
 
+from quorate.base.schedule_times import moments
 from quorate.base.values.new_task import DEFAULT_NAMESPACE
+from quorate.base.values.timing import Timing
 from quorate.cluster.clock import MajorityClock
 from quorate.cluster.replication.sequencer import Duty, Sequencer
-from quorate.cluster.schedule_times import moments
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.due_occurrences import CAUGHT_UP_MAX, ON_TIME_MS
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned, ListZoned, Unplanned
-from quorate.cluster.state_machine.schedules.records import OCCURRENCES_MIN, Schedules, Timing
+from quorate.cluster.state_machine.schedules.records import OCCURRENCES_MIN, Schedules
 
 logger = logging.getLogger(__name__)
 

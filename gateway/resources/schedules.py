@@ -10,8 +10,9 @@ from typing import NamedTuple, cast
 
 from prometheus_client.core import Metric
 
-from quorate.cluster.cron import without_wrapping
-from quorate.cluster.schedule_times import check_cron, check_interval, moments, zone_of
+from quorate.base.cron import without_wrapping
+from quorate.base.schedule_times import check_cron, check_interval, moments, zone_of
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.owners.disowning import Kind
 from quorate.cluster.state_machine.schedules.commands import (
@@ -28,7 +29,7 @@ from quorate.cluster.state_machine.schedules.queries import (
     ListSchedules,
     ScheduleView,
 )
-from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 from quorate.cluster.state_machine.schedules.sizes import definition_bytes
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import caller_queues

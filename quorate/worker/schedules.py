@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar, Unpack, get_args
 
 from quorate.base.errors import ConfigurationError
+from quorate.base.schedule_times import check_cron, check_interval, zone_of
 from quorate.client.schedules import ScheduleOptions, requested_options
 from quorate.client.submissions import Submission, without_none
-from quorate.cluster.schedule_times import check_cron, check_interval, zone_of
 from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.wire.timestamps import in_seconds

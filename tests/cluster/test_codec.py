@@ -16,6 +16,7 @@ from quorate.base.values.new_task import (
     Unique,
     UniqueAmong,
 )
+from quorate.base.values.timing import Timing
 from quorate.cluster import codec
 from quorate.cluster.replication.log_reader import describe
 from quorate.cluster.state_machine.archive.blocks import PackedBlock
@@ -89,7 +90,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     ResumeSchedule,
     RunSchedule,
 )
-from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,

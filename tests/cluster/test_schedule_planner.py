@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.timing import Timing
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.schedule_planner import MOMENTS_MAX, _plan
 from quorate.cluster.state_machine.commands import Refused, Tick
@@ -22,7 +23,6 @@ from quorate.cluster.state_machine.schedules.records import (
     Definition,
     Overlap,
     Schedules,
-    Timing,
 )
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.conftest import MakeCluster

@@ -4,6 +4,7 @@ import pytest
 
 from quorate.base.errors import CommandTooLarge
 from quorate.base.values.new_task import NewTask, TaskSpec
+from quorate.base.values.timing import Timing
 from quorate.cluster.replication import schedule_planner, sequencer, upkeep_failures
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.replication.upgrade import Upgrade
@@ -14,7 +15,7 @@ from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.idempotency.records import Keys
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.bodies.test_archive import archived

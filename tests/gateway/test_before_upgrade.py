@@ -8,9 +8,10 @@ import pytest
 
 from quorate.base.values.new_task import TaskSpec
 from quorate.base.values.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERSION
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.gateway.access.roles import OPERATE
 from quorate.gateway.routing.calls import Call, FrameCall
 from quorate.gateway.routing.resource import OWN_QUEUES, Feature, Resource

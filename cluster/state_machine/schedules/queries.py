@@ -9,18 +9,13 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.paging import page_of
 from quorate.cluster.state_machine.queries import Query, Sees
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.schedules.records import (
-    CatchUp,
-    Definition,
-    Schedule,
-    Schedules,
-    Timing,
-)
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Schedule, Schedules
 from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType

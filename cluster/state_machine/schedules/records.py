@@ -22,6 +22,7 @@ from quorate.base.values.new_task import (
     values_of_extras,
     values_of_spec,
 )
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.model import Correction, due_key
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
@@ -49,19 +50,6 @@ class CatchUp(StrEnum):
     LATEST = "latest"
     ALL = "all"  # Up to the 100 most recent. They also wait for an unfinished task.
     NONE = "none"
-
-
-class Timing(NamedTuple):
-    """When a schedule is due: `cron` or `every_ms`. The leader interprets it."""
-
-    cron: tuple[str, ...] = ()
-    # Intervals count from `starts_at_ms`, or from the Unix epoch if that is not set.
-    every_ms: int | None = None
-    timezone: str = "UTC"
-    starts_at_ms: int | None = None
-    ends_at_ms: int | None = None
-    # Whether the interval counts days in `timezone`. Before rules 11, intervals ignored the zone.
-    counts_local_days: bool = False
 
 
 class Definition(NamedTuple):

@@ -6,9 +6,10 @@ import pytest
 
 from quorate.base.values.new_task import NewTask, TaskSpec
 from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.base.values.timing import Timing
 from quorate.cluster.replication.upkeep import SILENCE_SECONDS
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Schedules, Timing
+from quorate.cluster.state_machine.schedules.records import Definition, Schedules
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.chaos.simulation.stage import Stage

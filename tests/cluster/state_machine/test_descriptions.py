@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.base.values.new_task import Idempotency, NewTask, TypeOptions
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archiving.removals import BlockChange, RemoveArchived
 from quorate.cluster.state_machine.archiving.repairs import RebuildPage
@@ -14,7 +15,7 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Fail, Submit
 

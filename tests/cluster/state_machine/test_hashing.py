@@ -8,6 +8,7 @@ import pytest
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import Idempotency, TaskSpec
 from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import changes as flow_changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
@@ -19,7 +20,7 @@ from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.schedules import changes as schedule_changes
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.scheduling import paused_queues
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks.commands import Accepted, SubmittedTask

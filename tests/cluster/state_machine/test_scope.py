@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.base.values.new_task import NewTask
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
@@ -19,7 +20,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
 )
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
 from quorate.cluster.state_machine.scope import (

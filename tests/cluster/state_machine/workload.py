@@ -20,6 +20,7 @@ from quorate.base.values.new_task import (
     UniqueAmong,
 )
 from quorate.base.values.rule_versions import DATES_FROM
+from quorate.base.values.timing import Timing
 from quorate.chaos.simulation.workloads.sizes import clients as maximizer
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.commands import WithRows
@@ -87,7 +88,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     RunSchedule,
 )
 from quorate.cluster.state_machine.schedules.queries import ListUnplanned
-from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,

@@ -14,6 +14,7 @@ from typing import Any, cast
 from quorate.base.errors import OutcomeUnknown
 from quorate.base.values.new_task import TaskSpec
 from quorate.base.values.rule_versions import DECLARATIONS_FROM
+from quorate.base.values.timing import Timing
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Attempt, Outcome
 from quorate.cli.declaring import Declarer
@@ -23,7 +24,7 @@ from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.in_force import Declare
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
 from quorate.cluster.state_machine.schedules.queries import ListSchedules, ScheduleView
-from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.records import Definition, Overlap
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Register
 from quorate.worker.loading.declared import Modules
 from quorate.worker.schedules import schedule

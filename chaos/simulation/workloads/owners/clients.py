@@ -10,13 +10,14 @@ from random import Random
 from typing import Any
 
 from quorate.base.values.new_task import TaskSpec
+from quorate.base.values.timing import Timing
 from quorate.chaos.simulation.clients.clients import TYPES, Client
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
 from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 
 NAME = "declared"  # Of a limit, a queue and a schedule, which no other client uses.
 OWNERS = ((), ("shop",), ("shop",), ("mail",), ("mail",), ("shop", "billing"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from quorate.base.values.new_task import Policy, TaskSpec
+from quorate.base.values.timing import Timing
 from quorate.chaos.simulation.clients.clients import QUEUES, TYPES, Client
 from quorate.cluster.state_machine.schedules.commands import (
     DeleteSchedule,
@@ -13,7 +14,7 @@ from quorate.cluster.state_machine.schedules.commands import (
     ResumeSchedule,
     RunSchedule,
 )
-from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Overlap
 from quorate.cluster.state_machine.type_options.records import QUEUE_LEFT_OUT
 
 NAMES = ("cleanup", "invoices", "report")

@@ -12,12 +12,13 @@ from random import Random
 from typing import Any
 
 from quorate.base.values.new_task import NewTask, Policy, TaskSpec, TypeOptions
+from quorate.base.values.timing import Timing
 from quorate.chaos.simulation.clients.clients import ALL_LEFT_OUT, QUEUES, Submitter
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Retry
 

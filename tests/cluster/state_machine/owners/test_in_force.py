@@ -4,6 +4,7 @@ import pytest
 
 from quorate.base.values.new_task import TaskSpec
 from quorate.base.values.payloads import digest_of_rule
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.flow_control import changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
@@ -24,7 +25,7 @@ from quorate.cluster.state_machine.records.settings import (
     QueueSettings,
 )
 from quorate.cluster.state_machine.schedules.commands import PutSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.required_encryption import SetEncryptionRule
 from tests.cluster.state_machine.conftest import Driver

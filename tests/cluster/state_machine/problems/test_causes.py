@@ -4,10 +4,11 @@ import pytest
 
 from quorate.base.values.new_task import NewTask
 from quorate.base.values.rule_versions import DIAGNOSES_FROM
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
-from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Schedules, Timing
+from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Schedules
 from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Leave
 from quorate.cluster.state_machine.statistics import known_signals
 from quorate.cluster.state_machine.statistics.symptoms import recent_dead_letters

@@ -3,13 +3,14 @@
 import pytest
 
 from quorate.base.values.new_task import Backoff, Extras, NewTask
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.problems.queries import CountTroubles
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

@@ -4,6 +4,7 @@ import pytest
 
 from quorate.base.values.new_task import TypeOptions
 from quorate.base.values.rule_versions import NEWEST_VERSION
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules import changes
@@ -25,7 +26,7 @@ from quorate.cluster.state_machine.schedules.queries import (
     ListZoned,
     ScheduleCounts,
 )
-from quorate.cluster.state_machine.schedules.records import Overlap, Timing
+from quorate.cluster.state_machine.schedules.records import Overlap
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
 from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.state_machine.conftest import Driver

@@ -9,13 +9,14 @@ from quorate.base.values.rule_versions import (
     KEPT_CANCEL_FROM,
     NEWEST_VERSION,
 )
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Timing
+from quorate.cluster.state_machine.schedules.records import Definition, Overlap
 from quorate.cluster.state_machine.searches.causes import ListCauses
 from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.searches.resume_preview import (

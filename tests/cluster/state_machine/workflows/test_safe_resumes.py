@@ -6,12 +6,13 @@ import pytest
 
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.base.values.step_values import NEWEST_REPLAY
+from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
-from quorate.cluster.state_machine.schedules.records import Definition, Timing
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.searches import resume_preview
 from quorate.cluster.state_machine.searches.resume_preview import (
     ListRelatives,

@@ -19,13 +19,10 @@ from datetime import MAXYEAR, datetime, timedelta
 from functools import lru_cache
 from heapq import merge
 from itertools import count, takewhile
-from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
-from quorate.cluster.cron import Cron, check_steps, parse
-
-if TYPE_CHECKING:  # `@schedule` uses this module, and must not load the state machine.
-    from quorate.cluster.state_machine.schedules.records import Timing
+from quorate.base.cron import Cron, check_steps, parse
+from quorate.base.values.timing import Timing
 
 _MINUTE = timedelta(minutes=1)
 _MINUTE_MS = 60_000

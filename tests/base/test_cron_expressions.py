@@ -17,8 +17,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from quorate.cluster.schedule_times import check_cron, moments
-from quorate.cluster.state_machine.schedules.records import Timing
+from quorate.base.schedule_times import check_cron, moments
+from quorate.base.values.timing import Timing
 
 FIRST = datetime.fromisoformat("2027-01-01")
 LAST = datetime.fromisoformat("2029-01-01")  # The period includes a leap day.

@@ -10,9 +10,9 @@ from itertools import islice
 import pytest
 from cronsim import CronSim, CronSimError
 
-from quorate.cluster.cron import parse, without_wrapping
-from quorate.cluster.schedule_times import moments
-from quorate.cluster.state_machine.schedules.records import Timing
+from quorate.base.cron import parse, without_wrapping
+from quorate.base.schedule_times import moments
+from quorate.base.values.timing import Timing
 
 START = datetime(2027, 12, 30, 22, 50, tzinfo=UTC)
 VALUES = (

@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from quorate.cluster.schedule_times import check_cron, moments, zone_of
-from quorate.cluster.state_machine.schedules.records import Timing
+from quorate.base.schedule_times import check_cron, moments, zone_of
+from quorate.base.values.timing import Timing
 from tests.steps import counting_steps
 
 BERLIN = ZoneInfo("Europe/Berlin")
