@@ -64,8 +64,7 @@ STATE_MACHINE = (
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and
 # its coroutine functions give wrong answers to the garbage collector.
 CLUSTER = (
-    "codec", "crash_points",
-    "raft.log", "raft.progress", "transport.wire",
+    "codec", "raft.log", "raft.progress", "transport.wire",
     "replication.admission", "replication.sequencer", "replication.proposals",
 )  # fmt: skip
 # Do not compare plain tuples with `is` in compiled modules: mypyc copies tuples of a fixed length.
@@ -73,7 +72,9 @@ CLUSTER = (
 # Do not add `bytes` with `+` there, but use `join`: this mypyc never frees the left operand.
 # `scripts/test-python` must run the tests of every compiled module on the optimized wheel.
 WORKER = ("session.prefetch", "session.held_leases", "session.lease_board")
-BASE = ("values.events", "values.new_task", "values.payloads", "values.rule_versions")
+BASE = (
+    "crash_points", "values.events", "values.new_task", "values.payloads", "values.rule_versions",
+)  # fmt: skip
 MODULES = (
     *(f"quorate.base.{name}" for name in BASE),
     *(f"quorate.cluster.state_machine.{name}" for name in STATE_MACHINE),

@@ -30,6 +30,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 import msgspec
 
+from quorate.base.backups import body_frames
 from quorate.base.errors import StorageDamaged, UnsupportedVersion, WireError
 from quorate.base.values.new_task import (
     Extras,
@@ -41,8 +42,7 @@ from quorate.base.values.new_task import (
     without_defaults,
 )
 from quorate.base.values.payloads import Stored
-from quorate.cluster import body_frames
-from quorate.cluster.bodies.manifests import ManifestIndex
+from quorate.cluster.bodies.manifests import ManifestIndex, pack_manifests
 from quorate.cluster.field_conversions import (
     NEW_TASKS,
     Conversions,
@@ -162,7 +162,7 @@ def dump_state_machine(machine: StateMachine) -> Iterator[bytes]:
         packer.seen += _unwritten_of_archive(bodies, packer.manifests)
     live = packer.references()
     yield from body_frames.pack_live_list(live)
-    yield from body_frames.pack_manifests(packer.manifests)
+    yield from pack_manifests(packer.manifests)
     yield from body_frames.pack_bodies(_unwritten(bodies, live))
     if bodies.is_offline:
         yield from _all_of_archive(bodies, packer.manifests)

@@ -7,10 +7,10 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import UnsupportedVersion, WireError
 from quorate.base.values.rule_versions import FIRST_VERSION
 from quorate.cluster.components import Components
-from quorate.cluster.crash_points import reach
 from quorate.cluster.entries import apply_entry
 from quorate.cluster.host import Host
 from quorate.cluster.raft import retirement

@@ -14,11 +14,12 @@ import re
 from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple
 
+from quorate.base.backups import saving
+from quorate.base.backups.targets import Target
+from quorate.base.daemon_thread import DaemonThread
 from quorate.base.errors import BackupDiscarded, BackupIncomplete, QuorateError, StorageError
-from quorate.cluster.daemon_thread import DaemonThread
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots import copies
-from quorate.cluster.snapshots.targets import Target
 from quorate.node.backup_storage import age, places
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.ids import wall_ms
@@ -130,14 +131,14 @@ class RegularBackups:
         name = self._name(made_ms)
         target = self._target(name)
         with contextlib.suppress(BackupDiscarded):
-            size = await copies.save(copy.parts(), target, must_be_whole=True)
+            size = await saving.save(copy.parts(), target, must_be_whole=True)
             _log.info("saved a backup as %s (%d bytes)", target.name, size)
             return _Saved(made_ms, name, is_whole=True)
         # That a backup is incomplete shows only at its end. S3 cannot rename it, so save it again.
         name = self._name(made_ms, mark=_INCOMPLETE)
         target = self._target(name)
         try:
-            await copies.save(copy.parts(), target)
+            await saving.save(copy.parts(), target)
         except BackupIncomplete as error:
             age_text = self._format_age()
             _log.error("saved %s (last good backup: %s): %s", target.name, age_text, error)

@@ -9,6 +9,7 @@ from __future__ import annotations
 # Stored name -> current name, for the modules and packages that have moved.
 MOVED = {
     "quorate.cluster.errors": "quorate.base.errors",
+    "quorate.cluster.snapshots.file": "quorate.base.backups.snapshot_frames",
     "quorate.gateway.client": "quorate.client",
     "quorate.gateway.conversion": "quorate.conversion",
     "quorate.gateway.forks": "quorate.runtime.forks",

@@ -14,8 +14,8 @@ from hashlib import blake2b
 
 import msgpack
 
+from quorate.base.backups import body_frames
 from quorate.base.errors import StorageError
-from quorate.cluster import body_frames
 from quorate.cluster.agreement.verdicts import RUNNING, WHOLE, Place
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.snapshots.compaction import Snapshots

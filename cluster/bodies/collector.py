@@ -13,12 +13,11 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from quorate.base.errors import StorageError
-from quorate.base.values.payloads import Stored, digest_of
+from quorate.base.values.payloads import Stored, digest_of, pack_reference
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.pack import Pack, References, batches, size_of
 from quorate.cluster.bodies.peers import RunInBackground
 from quorate.cluster.bodies.store import FETCH_SECONDS, BodyStore, Shortfall
-from quorate.cluster.state_machine.packing import pack_reference
 
 logger = logging.getLogger(__name__)
 

@@ -8,9 +8,9 @@ from typing import Self
 
 import msgpack
 
+from quorate.base.backups import body_frames
 from quorate.base.values.payloads import Stored
-from quorate.cluster import body_frames
-from quorate.cluster.bodies.manifests import ManifestIndex
+from quorate.cluster.bodies.manifests import ManifestIndex, manifests_in
 from quorate.cluster.bodies.pack import References
 from quorate.cluster.state_machine.packing import Manifest
 from quorate.cluster.state_machine.snapshot.format import HEADER
@@ -48,7 +48,7 @@ class LiveList:
         elif body_frames.is_bodies(frame):
             self.carried.update(body_frames.unpack_bodies(frame))
         else:
-            self._manifests += body_frames.manifests_in(frame)
+            self._manifests += manifests_in(frame)
 
     @cached_property
     def archived(self) -> ManifestIndex:

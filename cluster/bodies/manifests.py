@@ -5,11 +5,14 @@ A *manifest* is a body that lists other bodies. A *range* is 2 ** `RANGE_BITS` b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
-from quorate.base.values.payloads import Stored
+from quorate.base.backups.body_frames import MANIFESTS, PREFIX_BYTES
+from quorate.base.values.payloads import Stored, pack_reference
 from quorate.cluster.bodies.pack import References
-from quorate.cluster.state_machine.packing import RANGE_BITS, Manifest, pack_reference
+from quorate.cluster.state_machine import packing
+from quorate.cluster.state_machine.packing import RANGE_BITS, Manifest
+from quorate.cluster.state_machine.parts import batches
 
 Read = Callable[[Stored], bytes | None]  # None if the body cannot be read.
 
@@ -56,6 +59,17 @@ class ManifestIndex:
             is_whole &= content is not None
             bodies.update(References(content or b"").between(first, last))
         return sorted(bodies, key=pack_reference), is_whole
+
+
+def pack_manifests(manifests: Iterable[Manifest]) -> Iterator[bytes]:
+    """The frames that name *manifests*."""
+    for batch in batches(manifests):
+        yield MANIFESTS + packing.Packer().pack(batch)
+
+
+def manifests_in(frame: bytes) -> tuple[Manifest, ...]:
+    """The manifests that *frame* names; none if it is another kind of frame."""
+    return packing.unpack(frame[PREFIX_BYTES:]) if frame.startswith(MANIFESTS) else ()
 
 
 def _ranges_of(first: int, last: int) -> range:

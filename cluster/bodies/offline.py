@@ -13,14 +13,13 @@ from collections import defaultdict
 from pathlib import Path
 from typing import IO
 
+from quorate.base.backups import body_frames
 from quorate.base.errors import StorageDamaged
-from quorate.base.values.payloads import Stored
-from quorate.cluster import body_frames
+from quorate.base.values.payloads import REFERENCE, Stored, pack_reference
 from quorate.cluster.bodies.pack import is_intact
 from quorate.cluster.bodies.packs import PackReader
 from quorate.cluster.raft.storage import Files
 from quorate.cluster.state_machine.bodies import Bodies
-from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 
 _PLACE_BITS = 7  # Bodies whose numbers differ only in these low bits share an entry of the index.
 _OFFSET_BYTES = 8

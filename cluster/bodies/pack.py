@@ -18,9 +18,8 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from quorate.base.errors import StorageDamaged
-from quorate.base.values.payloads import Stored, digest_of
+from quorate.base.values.payloads import REFERENCE, Stored, digest_of, pack_reference
 from quorate.cluster.raft.storage import Files
-from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 
 _MAGIC = b"QPK1"
 _HEADER = struct.Struct(">4sI")  # The magic number, and the size of the table.

@@ -15,11 +15,11 @@ from functools import lru_cache, partial
 from io import BytesIO
 from operator import attrgetter
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import StorageDamaged
 from quorate.base.values.payloads import Stored, digest_of
 from quorate.cluster.bodies import pack as format_
 from quorate.cluster.bodies.pack import Pack, References, Table
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.storage import Files, Storage
 
 TABLES_MAX = 32  # How many tables stay in memory. One has at most about 1 MiB.

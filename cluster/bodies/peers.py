@@ -7,12 +7,11 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, NamedTuple
 
 from quorate.base.errors import WireError
-from quorate.base.values.payloads import Stored
+from quorate.base.values.payloads import REFERENCE, Stored, pack_reference
 from quorate.cluster.bodies import pack
 from quorate.cluster.bodies.pack import References
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.packing import REFERENCE, pack_reference
 from quorate.cluster.transport.wire import Channel
 
 # Heartbeats share the connection, so little is requested at a time.

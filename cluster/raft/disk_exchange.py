@@ -19,8 +19,8 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import StorageMismatch, WireError
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.disk_records import parse_held, parse_records
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.transport.connection import PeerConnection

@@ -22,8 +22,8 @@ from concurrent.futures import Executor
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import BrokenPromise, StorageError, UnsupportedVersion, WireError
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.disk_exchange import DiskExchange, Frame
 from quorate.cluster.raft.disk_records import Memory
 from quorate.cluster.raft.disk_speed import DiskSpeed

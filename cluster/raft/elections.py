@@ -9,7 +9,7 @@ Each `_rule_…` method handles one type of message, and returns whether pysynco
 
 from __future__ import annotations
 
-from quorate.cluster.crash_points import reach
+from quorate.base.crash_points import reach
 from quorate.cluster.raft.disk_copies import DiskComparison
 from quorate.cluster.raft.disk_records import Position
 from quorate.cluster.raft.interfaces import EngineSettings, Message

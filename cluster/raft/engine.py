@@ -22,8 +22,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import BrokenPromise, WireError
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.disk_records import DiskRecord, Held, Position
 from quorate.cluster.raft.interfaces import Message
 from quorate.cluster.raft.log import PLACEHOLDER, REGULAR

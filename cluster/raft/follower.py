@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import math
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import BrokenPromise
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.elections import Elector
 from quorate.cluster.raft.interfaces import EngineSettings, Message
 from quorate.cluster.raft.membership import Configuration

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import msgpack
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import StorageDamaged, StorageMismatch
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft import disk_records, retirement
 from quorate.cluster.raft.storage import Storage, body_of, with_checksum, write_file
 

@@ -17,8 +17,8 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, overload
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import EntriesGone, StorageDamaged, StorageError
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.membership import CONFIGURATION
 from quorate.cluster.raft.segments import (
     ENTRY,

@@ -24,8 +24,8 @@ from typing import Any, NamedTuple
 import msgpack
 import msgspec
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import StorageDamaged, UnsupportedVersion
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.storage import Files, Storage, write_file
 
 Entry = tuple[bytes, int, int]  # Command, index, term, in pysyncobj's order.

@@ -9,21 +9,20 @@ from __future__ import annotations
 
 import contextlib
 import os
-import tempfile
 import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol, Self
 
+from quorate.base.crash_points import reach
+from quorate.base.drafts import Draft, open_draft
 from quorate.base.errors import StorageError
 from quorate.base.system import files
 from quorate.base.system.volumes import describe_error
-from quorate.cluster.crash_points import reach
 
 # Holds disk space for a node whose disk is full (`node/reserve.py`). It is named like a draft,
 # so it is removed at each start.
 RESERVE_FILE = "reserve.tmp"
-_DRAFT_SYNC_BYTES = 1024 * 1024
 
 
 class AppendFile(Protocol):
@@ -34,19 +33,6 @@ class AppendFile(Protocol):
 
     def close(self) -> None:
         """Close the file."""
-
-
-class Draft(Protocol):
-    """A temporary file, which gets its final name when `commit` is called."""
-
-    def add(self, content: bytes) -> None:
-        """Append *content*, which is not durable yet."""
-
-    def commit(self, name: str) -> None:
-        """Rename the file to *name*, atomically and durably."""
-
-    def discard(self) -> None:
-        """Delete the draft. Does nothing after `commit`."""
 
 
 class Files(Protocol):
@@ -85,17 +71,6 @@ class Storage(Files, Protocol):
 
     def close(self) -> None:
         """Unlock the directory for other processes."""
-
-
-def open_draft(directory: Path, *, prefix: str = "tmp") -> Draft:
-    """Start a new file in any directory, not necessarily a node's data directory.
-
-    Until it is committed, its name begins with *prefix* and ends with `.tmp`.
-
-    Raises:
-        OSError: the directory does not exist or is not writable.
-    """
-    return _Draft(directory, prefix)
 
 
 def write_file(storage: Storage, name: str, content: bytes) -> None:
@@ -201,7 +176,7 @@ class Directory(_RealFiles):
         return file
 
     def open_draft(self) -> Draft:
-        return _Draft(self._path)
+        return open_draft(self._path)
 
     def remove(self, name: str) -> None:
         files.when_free(lambda: (self._path / name).unlink(missing_ok=True))
@@ -215,58 +190,15 @@ class Directory(_RealFiles):
         os.close(self._lock)
 
 
-class _Draft:
-    def __init__(self, directory: Path, prefix: str = "tmp") -> None:
-        self._directory = directory
-        # The descriptor becomes -1 once it is closed, and the name empty once no draft is left.
-        self._descriptor, self._name = tempfile.mkstemp(".tmp", prefix, directory)
-        self._unsynced = 0
-
-    def add(self, content: bytes) -> None:
-        _write_all(self._descriptor, content)
-        self._unsynced += len(content)
-        if self._unsynced >= _DRAFT_SYNC_BYTES:
-            # Sync in small portions: one large sync at the end would delay the syncs of the log.
-            files.sync_data(self._descriptor)
-            self._unsynced = 0
-
-    def commit(self, name: str) -> None:
-        reach("storage.before_draft_synced")
-        files.sync(self._descriptor)
-        self._close()  # Windows cannot rename an open file.
-        reach("storage.before_draft_renamed")
-        files.when_free(lambda: Path(self._name).replace(self._directory / name))
-        reach("storage.after_draft_renamed")
-        files.sync_directory(self._directory)
-        self._name = ""
-
-    def discard(self) -> None:
-        self._close()
-        if self._name:
-            files.when_free(lambda: Path(self._name).unlink(missing_ok=True))
-            self._name = ""
-
-    def _close(self) -> None:
-        descriptor, self._descriptor = self._descriptor, -1
-        if descriptor >= 0:
-            os.close(descriptor)
-
-
 class _File:
     def __init__(self, descriptor: int, sync: Callable[[int], None]) -> None:
         self._descriptor = descriptor
         self._sync = sync
 
     def append(self, content: bytes) -> None:
-        _write_all(self._descriptor, content)
+        files.write_all(self._descriptor, content)
         reach("storage.before_sync")
         self._sync(self._descriptor)
 
     def close(self) -> None:
         os.close(self._descriptor)
-
-
-def _write_all(descriptor: int, content: bytes) -> None:
-    view = memoryview(content)
-    while view:
-        view = view[os.write(descriptor, view) :]

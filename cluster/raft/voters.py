@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from hashlib import blake2b
 
-from quorate.cluster.crash_points import reach
+from quorate.base.crash_points import reach
 from quorate.cluster.raft.interfaces import EngineSettings
 from quorate.cluster.raft.membership import Configuration, Member, Stage, unpack
 from quorate.cluster.raft.progress import Roster

@@ -29,9 +29,9 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import NoQuorum, OutcomeUnknown, Overloaded, WireError
 from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.lingering import Lingering

@@ -23,10 +23,10 @@ from collections.abc import Callable, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import CommandTooLarge, Overloaded, UnsupportedVersion
 from quorate.cluster import codec
 from quorate.cluster.clock import MajorityClock
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.replication.upkeep_failures import UpkeepFailures

@@ -16,12 +16,12 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from operator import sub
 from typing import Any
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import StorageDamaged, StorageError, WireError
 from quorate.cluster import codec
 from quorate.cluster.bodies.collector import Collector
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.store import BodyStore
-from quorate.cluster.crash_points import reach
 from quorate.cluster.host import Host
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.replication.upgrade import check_version

@@ -14,14 +14,16 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any
 
+from quorate.base.backups import snapshot_frames
+from quorate.base.crash_points import reach
+from quorate.base.drafts import Draft
 from quorate.base.errors import QuorateError, StorageError, WireError
 from quorate.base.values.payloads import Stored
 from quorate.cluster import codec
 from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.bodies.store import BodyStore
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.raft.storage import RESERVE_FILE, Draft, Storage
+from quorate.cluster.raft.storage import RESERVE_FILE, Storage
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.file import SnapshotPoint
 from quorate.cluster.snapshots.sender import FLIGHT_BYTES, FLIGHT_FRAMES
@@ -172,14 +174,14 @@ class SnapshotReceiver:
         await self._loop.run_in_executor(self._thread, transfer.open_draft, self._storage)
         draft = transfer.draft
         assert draft is not None, "open_draft() was called"
-        await self._write(draft.add, file.MAGIC)
+        await self._write(draft.add, snapshot_frames.MAGIC)
         while (content := await transfer.frames.get()) is not None:
             if point is None:
                 point = file.parse_place(content, source=f"from {transfer.peer}")
             else:
                 loader.feed(content)
             live.feed(content)
-            await self._write(draft.add, file.frame(content))
+            await self._write(draft.add, snapshot_frames.frame(content))
             reach("snapshot.frame_received")
             transfer.written += 1
             transfer.frame_bytes += len(content)
@@ -193,7 +195,7 @@ class SnapshotReceiver:
         async with self._bodies.keeping_packs():
             await self._fetch_bodies(live, transfer)
             reach("snapshot.before_received_committed")
-            await self._write(draft.add, file.END)
+            await self._write(draft.add, snapshot_frames.END)
             await self._write(draft.commit, file.name_of(point.log_index, point.term))
         return machine, point
 

@@ -14,11 +14,14 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from quorate.base.backups import body_frames, snapshot_frames
+from quorate.base.backups.snapshot_frames import FrameDamaged, FrameReader
+from quorate.base.backups.targets import write_errors
 from quorate.base.errors import StorageDamaged, StorageError, UnsupportedVersion
 from quorate.base.system.volumes import describe_error
 from quorate.base.values.payloads import Stored
 from quorate.base.values.rule_versions import NEWEST_VERSION
-from quorate.cluster import body_frames, codec
+from quorate.cluster import codec
 from quorate.cluster.bodies.offline import BackupBodies
 from quorate.cluster.bodies.packs import Packs
 from quorate.cluster.raft import identity
@@ -27,8 +30,7 @@ from quorate.cluster.raft.membership import Configuration, Stage
 from quorate.cluster.raft.storage import Directory, Storage
 from quorate.cluster.settings import PACK_BYTES
 from quorate.cluster.snapshots import file
-from quorate.cluster.snapshots.file import READ_BYTES, FrameDamaged, FrameReader, SnapshotPoint
-from quorate.cluster.snapshots.targets import write_errors
+from quorate.cluster.snapshots.file import READ_BYTES, SnapshotPoint
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.audit.recording import record_restore
 from quorate.cluster.state_machine.machine import StateMachine
@@ -90,9 +92,9 @@ def read_parts(parts: Iterable[bytes], name: str, bodies: BackupBodies) -> Backu
 
 
 def _without_bodies(contents: Iterator[bytes], bodies: BackupBodies) -> Iterator[bytes]:
-    offset = len(file.MAGIC)
+    offset = len(snapshot_frames.MAGIC)
     for content in contents:
-        offset += file.FRAME_HEADER_BYTES
+        offset += snapshot_frames.FRAME_HEADER_BYTES
         bodies.missing += body_frames.owed_bodies(content)
         if body_frames.is_bodies(content):
             with write_errors("a temporary copy of the backup"):

@@ -16,8 +16,8 @@ from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import StorageError, WireError
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.driver import Driver
 from quorate.cluster.snapshots.copies import SnapshotCopy
 from quorate.cluster.transport.remains import RESUME_SECONDS

@@ -14,9 +14,8 @@ from typing import Any, Final
 import msgpack
 import msgspec
 
-from quorate.base.values.payloads import DIGEST_BYTES, Joined, Stored
+from quorate.base.values.payloads import REFERENCE, Joined, Stored, pack_reference
 
-REFERENCE: Final = struct.Struct(f">QI{DIGEST_BYTES}s")  # The number, size and digest of a body.
 STORED_TYPE: Final = 1
 JOINED_TYPE: Final = 2
 MANIFEST_TYPE: Final = 3
@@ -76,11 +75,6 @@ def unpack(raw: bytes) -> Any:
         return msgpack.unpackb(raw, use_list=False, raw=False, ext_hook=_from_extension)
     except (ValueError, TypeError, struct.error, msgpack.UnpackException) as error:
         raise ValueError(f"invalid msgpack ({len(raw)} bytes): {error}") from error
-
-
-def pack_reference(stored: Stored) -> bytes:
-    """Pack *stored* as `REFERENCE`. Packed references sort by their numbers."""
-    return REFERENCE.pack(stored.number, stored.size, stored.digest)
 
 
 def references_in(content: bytes) -> list[Stored]:

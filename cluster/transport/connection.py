@@ -11,8 +11,8 @@ import socket
 from collections.abc import Callable
 from typing import Any, Protocol, cast
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import QuorateError, WireError
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.peer_clock import Measured, PeerClock
 from quorate.cluster.transport import remains
 from quorate.cluster.transport.auth import Security

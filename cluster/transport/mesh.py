@@ -17,10 +17,10 @@ import logging
 import ssl
 from collections.abc import Callable, Mapping
 
+from quorate.base.crash_points import reach
 from quorate.base.errors import WireError
 from quorate.base.lineage import VALID_ID, replaces
 from quorate.base.values.rule_versions import OLDEST_SERVED_RELEASE, OLDEST_SERVED_VERSION
-from quorate.cluster.crash_points import reach
 from quorate.cluster.raft.peer_clock import Measured
 from quorate.cluster.transport.accepting import finish_accepting
 from quorate.cluster.transport.auth import Security, reason_of

@@ -14,9 +14,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NewType
 
+from quorate.base.backups.targets import Target, Writing
 from quorate.base.errors import ConfigurationError, StorageDamaged, StorageError, how_to_install
 from quorate.base.system.volumes import describe_error
-from quorate.cluster.snapshots.targets import Target, Writing
 from quorate.protocol.wire.saved_text import text_of
 
 Recipient = NewType("Recipient", object)  # A public key.

@@ -14,10 +14,11 @@ from functools import partial
 from pathlib import Path
 from typing import IO, BinaryIO, Protocol
 
+from quorate.base.backups import targets
 from quorate.base.errors import ConfigurationError, StorageError
 from quorate.base.system.volumes import describe_error
 from quorate.cluster.bodies.offline import BackupBodies
-from quorate.cluster.snapshots import restore, targets
+from quorate.cluster.snapshots import restore
 from quorate.cluster.snapshots.file import READ_BYTES
 from quorate.node.backup_storage import age, s3
 from quorate.node.backup_storage.s3 import S3Path

@@ -21,9 +21,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
+from quorate.base.backups.targets import Target, Writing
 from quorate.base.errors import ConfigurationError, StorageError, how_to_install
 from quorate.cluster.snapshots.file import READ_BYTES
-from quorate.cluster.snapshots.targets import Target, Writing
 from quorate.protocol.wire.ids import new_id
 
 SCHEME = "s3://"

@@ -11,6 +11,8 @@ from typing import BinaryIO, TypeVar
 
 import aiohttp
 
+from quorate.base.backups.saving import save
+from quorate.base.backups.targets import Target, opened
 from quorate.base.errors import NoQuorum, StorageDamaged, StorageError
 from quorate.client.credentials import Credentials
 from quorate.client.errors import refusal_in
@@ -18,8 +20,6 @@ from quorate.client.known_cluster import KnownCluster, OtherCluster, known_clust
 from quorate.client.rotation import Rotation
 from quorate.client.send_once import SentOnce, why_not
 from quorate.client.urls import without_password
-from quorate.cluster.snapshots.copies import save
-from quorate.cluster.snapshots.targets import Target, opened
 from quorate.protocol.wire.headers import CLUSTER_ID
 
 PATH = "/cluster/backup"

@@ -13,7 +13,7 @@ from quorate.client.events import EventSource
 from quorate.protocol import types
 
 if TYPE_CHECKING:
-    from quorate.cluster.snapshots.targets import Target
+    from quorate.base.backups.targets import Target
 
 
 class EventFilters(TypedDict, total=False):

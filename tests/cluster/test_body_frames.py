@@ -2,9 +2,9 @@
 
 import pytest
 
+from quorate.base.backups import body_frames
 from quorate.base.errors import StorageDamaged
 from quorate.base.values.payloads import Stored, digest_of
-from quorate.cluster import body_frames
 from quorate.cluster.bodies.pack import References
 
 

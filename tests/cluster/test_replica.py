@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from quorate.base.drafts import Draft
 from quorate.base.errors import (
     ConfigurationError,
     NoQuorum,
@@ -19,7 +20,7 @@ from quorate.base.errors import (
 )
 from quorate.base.values.events import Position
 from quorate.cluster.host import RealHost
-from quorate.cluster.raft.storage import Directory, Draft
+from quorate.cluster.raft.storage import Directory
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication import upkeep
 from quorate.cluster.replication.event_stream import From

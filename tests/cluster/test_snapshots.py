@@ -11,14 +11,15 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.backups.snapshot_frames import MAGIC
+from quorate.base.drafts import Draft
 from quorate.base.errors import StorageDamaged
 from quorate.cluster.host import RealHost
-from quorate.cluster.raft.storage import Directory, Draft
+from quorate.cluster.raft.storage import Directory
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.event_stream import From
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import compaction, receiver
-from quorate.cluster.snapshots.file import MAGIC
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts

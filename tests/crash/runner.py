@@ -19,8 +19,9 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+from quorate.base import crash_points
 from quorate.base.errors import ChangeRefused, NotCommitted, QuorateError
-from quorate.cluster import codec, crash_points
+from quorate.cluster import codec
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings

@@ -33,7 +33,8 @@ DIES_SECONDS = 10.0
 HEARD_SECONDS = 0.5
 FORMS_SECONDS = 15.0
 POINTS_MIN = 60
-_SOURCES = Path(__file__).parent.parent.parent / "cluster"
+_ROOT = Path(__file__).parents[2]
+_SOURCES = [*_ROOT.glob("cluster/**/*.py"), *_ROOT.glob("quorate/base/**/*.py")]
 _CALL = re.compile(r"\breach\(\s*\"([a-z_.]+)\"")
 
 Scenario = Callable[[Ledger, str, str], Awaitable[None]]  # Takes the victim and its crash point.
@@ -41,7 +42,7 @@ Scenario = Callable[[Ledger, str, str], Awaitable[None]]  # Takes the victim and
 
 def named_points() -> list[str]:
     """Every crash point in the sources."""
-    texts = (file.read_text() for file in sorted(_SOURCES.rglob("*.py")))
+    texts = (file.read_text() for file in _SOURCES)
     return sorted({name for text in texts for name in _CALL.findall(text)})
 
 
@@ -61,7 +62,7 @@ async def ledger(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Ledg
 
 @pytest.mark.scan
 async def test_there_are_points_enough_and_each_has_one_name() -> None:
-    texts = [file.read_text() for file in _SOURCES.rglob("*.py")]
+    texts = [file.read_text() for file in _SOURCES]
     calls = [name for text in texts for name in _CALL.findall(text)]
 
     assert len(calls) == len(set(calls)), "two places share a name"

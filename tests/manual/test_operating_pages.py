@@ -86,7 +86,8 @@ def test_the_example_of_several_clusters(quorate_cluster):
 
 @pytest.mark.scan
 def test_the_sections_that_messages_and_the_chart_name_exist():
-    patterns = ("cluster/**/*.py", "node/**/*.py", "quorate/cli/**/*.py", "deploy/**/*.yaml")
+    folders = ("quorate/base", "cluster", "node", "quorate/cli")
+    patterns = (*(f"{folder}/**/*.py" for folder in folders), "deploy/**/*.yaml")
     source = "".join(file.read_text() for pattern in patterns for file in ROOT.glob(pattern))
 
     named = re.findall(r"(docs/operating/[\w-]+\.md)#([\w-]+)", source)

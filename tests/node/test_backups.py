@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.backups.saving import save
 from quorate.base.errors import BackupDiscarded, BodyUnavailable
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
-from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.node.backups import BackupSettings, RegularBackups, pause_seconds

@@ -14,12 +14,12 @@ from urllib.request import Request, urlopen
 import pytest
 
 from quorate import BlockingClient
+from quorate.base.backups import targets
 from quorate.base.errors import ConfigurationError, StorageError
 from quorate.base.system.volumes import transient_kind
 from quorate.client.errors import Forbidden
 from quorate.cluster.raft.storage import Directory
 from quorate.cluster.replication.status import MemberStatus
-from quorate.cluster.snapshots import targets
 from quorate.cluster.snapshots.restore import check_empty
 from quorate.gateway.access.tokens import digest_of, read_variable
 from quorate.gateway.server.member_views import url_of

@@ -5,6 +5,7 @@ from celery import Celery
 
 from quorate import Client, GiveUp
 from quorate.base import errors
+from quorate.base.backups import snapshot_frames
 from quorate.exception_names import current_name, released_name
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade import own_exceptions
@@ -43,7 +44,10 @@ def test_celery_stores_and_reads_our_exceptions_under_their_released_names():
     assert type(backend.exception_to_python(stored)) is GiveUp
 
 
-@pytest.mark.parametrize(("module", "released"), [(errors, "quorate.cluster.errors")])
+@pytest.mark.parametrize(
+    ("module", "released"),
+    [(errors, "quorate.cluster.errors"), (snapshot_frames, "quorate.cluster.snapshots.file")],
+)
 def test_the_exceptions_of_the_base_are_stored_under_their_released_names(module, released):
     classes = [each for each in vars(module).values() if isinstance(each, type)]
     names = [each.__name__ for each in classes if issubclass(each, Exception)]

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quorate import cluster
+from quorate.base import crash_points
 from quorate.chaos.simulation.hosts.clock import Died, World
-from quorate.cluster import crash_points
 
 # In a run's statistics, a crash is counted as this prefix plus the name of its crash point.
 CRASH = "crash at "

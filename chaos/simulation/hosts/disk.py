@@ -15,11 +15,12 @@ from contextlib import contextmanager
 from math import ceil
 from typing import TYPE_CHECKING
 
+from quorate.base.crash_points import reach
 from quorate.chaos.simulation.hosts.clock import Died, Rng
-from quorate.cluster.crash_points import reach
 
 if TYPE_CHECKING:
-    from quorate.cluster.raft.storage import AppendFile, Draft
+    from quorate.base.drafts import Draft
+    from quorate.cluster.raft.storage import AppendFile
 
 Seconds = tuple[float, float]
 Files = dict[str, bytes]

@@ -11,11 +11,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from quorate.base.values.payloads import Stored
+from quorate.base.values.payloads import Stored, pack_reference
 from quorate.cluster.state_machine.archive import rows
 from quorate.cluster.state_machine.archive.records import NEVER, Block
 from quorate.cluster.state_machine.idempotency.records import KeyRecord
-from quorate.cluster.state_machine.packing import Packer, pack_reference
+from quorate.cluster.state_machine.packing import Packer
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, removal_ms
 from quorate.cluster.state_machine.state import State
 

@@ -12,14 +12,13 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
-from quorate.base.values.payloads import Stored
+from quorate.base.values.payloads import REFERENCE, Stored
 from quorate.cluster.state_machine import search_cache
 from quorate.cluster.state_machine.archive import blocks
 from quorate.cluster.state_machine.archive.block_filter import BlockFilter
 from quorate.cluster.state_machine.archive.candidates import Candidates
 from quorate.cluster.state_machine.archive.prefilter import Prefilter
 from quorate.cluster.state_machine.archive.records import Archive, Block
-from quorate.cluster.state_machine.packing import REFERENCE
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS

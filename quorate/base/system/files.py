@@ -177,3 +177,10 @@ def write_unless_full(descriptor: int, line: bytes, *, timeout_seconds: float) -
 def state_home() -> Path:
     """The directory in which this user's commands leave files for each other."""
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state", "quorate")
+
+
+def write_all(descriptor: int, content: bytes) -> None:
+    """Write all of *content*, even if the system takes it in parts."""
+    view = memoryview(content)
+    while view:
+        view = view[os.write(descriptor, view) :]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+import struct
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from hashlib import sha256
@@ -19,6 +20,7 @@ from mypy_extensions import mypyc_attr
 
 INLINE_BYTES_MAX: Final = 512  # A larger body is `Stored`.
 DIGEST_BYTES: Final = 16
+REFERENCE: Final = struct.Struct(f">QI{DIGEST_BYTES}s")  # The number, size and digest of a body.
 
 
 JSON = "application/json"
@@ -92,6 +94,11 @@ Payload: TypeAlias = bytes | Stored | Joined
 def digest_of(content: bytes) -> bytes:
     """The digest by which a body is recognised and verified."""
     return sha256(content).digest()[:DIGEST_BYTES]
+
+
+def pack_reference(stored: Stored) -> bytes:
+    """Pack *stored* as `REFERENCE`. Packed references sort by their numbers."""
+    return REFERENCE.pack(stored.number, stored.size, stored.digest)
 
 
 def size_of(payload: Payload | None) -> int:

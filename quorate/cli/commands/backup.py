@@ -15,6 +15,7 @@ from typing import IO, BinaryIO
 import click
 
 from quorate.base import lineage
+from quorate.base.backups import saving, targets
 from quorate.base.errors import StorageError
 from quorate.cli.commands import restored_workflows
 from quorate.cli.commands.backup_options import BACKUP_FILE, encryption_option, identity_option
@@ -27,7 +28,6 @@ from quorate.client.client import Client
 from quorate.cluster import codec
 from quorate.cluster.host import RealHost
 from quorate.cluster.raft import retirement
-from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import contents, frames
 from quorate.cluster.snapshots.offline import THE_END, Until, read_directory
 from quorate.cluster.snapshots.restore import Backup, check_empty
@@ -179,7 +179,7 @@ def restore(
         echo(line)
     for line in restored_workflows.lines_about_schedules(state, date_ms=host.wall_ms()):
         echo(line)
-    copies.check_bodies(content.missing_bodies)
+    saving.check_bodies(content.missing_bodies)
     return 0
 
 
@@ -244,7 +244,7 @@ async def _save(stored: Backup, target: targets.Target) -> int:
         for part in frames(contents(stored.place, codec.dump_state_machine(stored.machine))):
             yield part
 
-    return await copies.save(parts(), target)
+    return await saving.save(parts(), target)
 
 
 def _open_target(file: places.Place | None) -> Path | BinaryIO | targets.Target:

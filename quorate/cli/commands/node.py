@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from quorate.base.crash_points import arm_from_environment
 from quorate.base.errors import ConfigurationError
 from quorate.base.system.allocator import share_one_heap
 from quorate.base.system.volumes import transient_kind
@@ -32,7 +33,6 @@ from quorate.cli.commands.options import (
 )
 from quorate.cli.commands.shared_options import shared_options
 from quorate.cli.commands.variables import warn_of_misspelt
-from quorate.cluster.crash_points import arm_from_environment
 from quorate.cluster.replication.priorities import PRIORITY_MAX
 from quorate.cluster.settings import (
     COMPARE_SECONDS,

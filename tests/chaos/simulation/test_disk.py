@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.base.backups.snapshot_frames import FrameDamaged
 from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.hosts.disk import Disk, SimulatedStorage
-from quorate.cluster.snapshots.file import FrameDamaged
 
 NAME = "1.log"
 

@@ -6,8 +6,9 @@ import json
 import pytest
 
 from quorate import BlockingClient
-from quorate.cluster.body_frames import is_bodies
-from quorate.cluster.snapshots.file import FrameReader, frames
+from quorate.base.backups.body_frames import is_bodies
+from quorate.base.backups.snapshot_frames import FrameReader
+from quorate.cluster.snapshots.file import frames
 from quorate.protocol.wire.ids import new_id
 from tests.intervals import DECADE
 from tests.runs_by_hand import child, run_next

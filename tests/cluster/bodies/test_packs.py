@@ -4,10 +4,10 @@ import tracemalloc
 
 import pytest
 
+from quorate.base.backups.body_frames import pack_reference
 from quorate.base.values.payloads import Stored, digest_of
 from quorate.cluster.bodies.pack import References
 from quorate.cluster.bodies.packs import PackReader, Packs
-from quorate.cluster.body_frames import pack_reference
 from quorate.cluster.raft.storage import Directory
 
 

@@ -6,10 +6,10 @@ import random
 
 import pytest
 
+from quorate.base import crash_points
+from quorate.base.backups.saving import save
 from quorate.base.errors import BackupIncomplete, BodyUnavailable
 from quorate.base.values.new_task import NewTask, Policy
-from quorate.cluster import crash_points
-from quorate.cluster.snapshots.copies import save
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.searches.queries import GetTask

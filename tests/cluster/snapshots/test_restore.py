@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.backups import saving
 from quorate.base.errors import EventsLost, StorageDamaged, StorageError, UnsupportedVersion
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
-from quorate.cluster.snapshots import copies, file
+from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
@@ -30,7 +31,7 @@ async def submit(replica: Replica, count: int) -> list[str]:
 
 async def back_up(replica: Replica, path: Path) -> None:
     async with replica.copy() as copy:
-        await copies.save(copy.parts(), path)
+        await saving.save(copy.parts(), path)
 
 
 @pytest.fixture
@@ -217,7 +218,7 @@ async def test_a_snapshot_stays_while_it_is_read_as_a_backup(
             await submit(node, 10)
             await asyncio.shield(node._snapshots.take())
         kept = len(file.names(node._parts.storage))
-        await copies.save(copy.parts(), tmp_path / "backup")
+        await saving.save(copy.parts(), tmp_path / "backup")
 
     assert kept == 2
     assert (
@@ -234,7 +235,7 @@ def test_half_a_backup_leaves_the_older_file(backup: Path) -> None:
         yield whole[: len(whole) // 2]
 
     with pytest.raises(StorageDamaged, match="the file ends early"):
-        asyncio.run(copies.save(half(), backup))
+        asyncio.run(saving.save(half(), backup))
 
     assert backup.read_bytes() == whole
     assert [entry.name for entry in backup.parent.glob(".*")] == []

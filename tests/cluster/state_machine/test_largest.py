@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from quorate.cluster import body_frames, codec
+from quorate.base.backups import body_frames
+from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from tests.cluster.state_machine.archive.test_sizes import Measuring

@@ -12,8 +12,8 @@ import pytest
 
 from benchmarks.s3_server import program
 from quorate import BlockingClient
+from quorate.base.backups import saving, targets
 from quorate.base.errors import StorageDamaged, StorageError
-from quorate.cluster.snapshots import copies, targets
 from quorate.cluster.snapshots.file import frames
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.node.backup_storage import age, places
@@ -129,7 +129,7 @@ async def test_a_pipe_that_got_a_part_of_a_backup_cannot_be_decrypted():
     pipe = io.BytesIO()
 
     with pytest.raises(StorageDamaged):
-        await copies.save(cut_off(), age.encrypted(targets.Pipe(pipe, "pipe"), [PUBLIC]))
+        await saving.save(cut_off(), age.encrypted(targets.Pipe(pipe, "pipe"), [PUBLIC]))
 
     with pytest.raises(StorageDamaged, match="truncated"):
         list(age.decrypted([pipe.getvalue()], [PRIVATE], "pipe"))
@@ -145,7 +145,7 @@ async def test_a_write_that_fails_at_the_very_end_fails_the_backup():
     target = age.encrypted(targets.Pipe(Small(), "pipe"), [PUBLIC])
 
     with pytest.raises(StorageError, match="cannot write pipe: full"):
-        await copies.save(parts_of([bytes(2_000)]), target)
+        await saving.save(parts_of([bytes(2_000)]), target)
 
 
 @pytest.mark.parametrize(

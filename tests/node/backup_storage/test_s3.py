@@ -12,9 +12,9 @@ import pytest
 
 from benchmarks.s3_server import BUCKET, PORTS, SECRET_KEY, S3Server, program, variables_for
 from quorate import BlockingClient
+from quorate.base.backups import saving
+from quorate.base.backups.body_frames import pack_owed
 from quorate.base.errors import BackupDiscarded, BackupIncomplete, StorageDamaged, StorageError
-from quorate.cluster.body_frames import pack_owed
-from quorate.cluster.snapshots import copies
 from quorate.cluster.snapshots.file import frames
 from quorate.node.backup_storage import s3
 from quorate.protocol.wire.ids import new_id
@@ -123,7 +123,7 @@ async def test_a_large_backup_is_uploaded_in_parts(server, folder, monkeypatch):
     content = b"".join(frames(random.randbytes(1 << 20) for _ in range(26)))
     path = s3.S3Path(BUCKET, f"{folder}/b")
 
-    size = await copies.save(parts_of(content), s3.S3Object(path))
+    size = await saving.save(parts_of(content), s3.S3Object(path))
 
     assert (size, b"".join(s3.download(path)) == content) == (len(content), True)
     assert server.client.head_object(**path.address)["ETag"].endswith('-3"')
@@ -142,7 +142,7 @@ async def test_a_bad_backup_leaves_the_older_object_alone(server, folder, conten
     server.client.put_object(**path.address, Body=b"older")
 
     with pytest.raises(error):
-        await copies.save(parts_of(content()), s3.S3Object(path))
+        await saving.save(parts_of(content()), s3.S3Object(path))
 
     assert b"".join(s3.download(path)) == b"older"
     assert not server.uploads(folder)
@@ -153,7 +153,7 @@ async def test_an_incomplete_backup_is_saved_under_a_new_name(server, folder):
     target = s3.S3Object(s3.S3Path(BUCKET, f"{folder}/b"))
 
     with pytest.raises(BackupIncomplete):
-        await copies.save(parts_of(b"".join(frames([pack_owed(1)]))), target)
+        await saving.save(parts_of(b"".join(frames([pack_owed(1)]))), target)
 
     assert server.objects(folder).keys() == {"b", "b2"}
 

@@ -14,7 +14,10 @@ from typing import NamedTuple
 
 import msgpack
 
+from quorate.base.backups import body_frames
+from quorate.base.backups.snapshot_frames import FrameDamaged, FrameReader
 from quorate.base.errors import StorageDamaged, StorageError
+from quorate.base.values import payloads
 from quorate.base.values.payloads import Stored
 from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.hosts.disk import PACK, Disk, File
@@ -22,9 +25,8 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.invariants.entries import Finding, apply_entry
 from quorate.chaos.simulation.invariants.raft import Judge
 from quorate.chaos.simulation.plan import Plan
-from quorate.cluster import body_frames, codec
+from quorate.cluster import codec
 from quorate.cluster.bodies import store
-from quorate.cluster.snapshots.file import FrameDamaged, FrameReader
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.archive import rows
 from quorate.cluster.state_machine.archive.index import POSTING_BYTES
@@ -200,7 +202,7 @@ class BodyPromises:
     def _is_manifest(self, stored: Stored) -> bool:
         """Whether the body looks like a list of references whose first is to a known body."""
         contents = self._bodies.contents
-        is_list = not stored.size % packing.REFERENCE.size
+        is_list = not stored.size % payloads.REFERENCE.size
         return is_list and packing.references_in(contents[stored])[0] in contents
 
     def _rows(self, block: Stored) -> list[bytes]:

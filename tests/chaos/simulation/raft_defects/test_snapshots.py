@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from quorate.base import crash_points
 from quorate.base.errors import OutcomeUnknown, StorageDamaged
-from quorate.cluster import crash_points
 from quorate.cluster.replica import Replica
 from tests.chaos.simulation.stage import engine
 

@@ -1,6 +1,6 @@
 """Where a backup is written: a file, a pipe, or another implementation of `Target`.
 
-Targets do not look at the bytes; `copies.save` checks them. All their methods block.
+Targets do not look at the bytes; `saving.save` checks them. All their methods block.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
+from quorate.base.drafts import open_draft
 from quorate.base.errors import StorageError
 from quorate.base.system.files import open_device
 from quorate.base.system.volumes import describe_error
-from quorate.cluster.raft.storage import open_draft
 
 _READER_SECONDS = 0.05  # How often to check whether a named pipe has a reader.
 _DRAFT_NAME_BYTES = 200  # File systems allow 255, and a draft's name has a random end.

@@ -13,10 +13,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from quorate.base.errors import StorageDamaged
-from quorate.base.values.payloads import Stored, digest_of
-from quorate.cluster.state_machine import packing
-from quorate.cluster.state_machine.packing import REFERENCE, Manifest, pack_reference
-from quorate.cluster.state_machine.parts import batches
+from quorate.base.values.payloads import REFERENCE, Stored, digest_of, pack_reference
 
 REFERENCES_MAX = 4_096  # In one frame of the live list.
 FRAME_BYTES_MAX = 256 * 1024  # A larger body gets a frame of its own.
@@ -24,7 +21,7 @@ FRAME_BYTES_MAX = 256 * 1024  # A larger body gets a frame of its own.
 # msgpack never uses the byte 0xC1, so no section begins with it.
 _LIVE = b"\xc1L"
 _BODIES = b"\xc1B"
-_MANIFESTS = b"\xc1M"
+MANIFESTS = b"\xc1M"
 _OWED = b"\xc1O"
 PREFIX_BYTES = 2
 
@@ -60,17 +57,6 @@ def pack_live_list(references: Iterable[Stored]) -> Iterator[bytes]:
     packed = map(pack_reference, references)
     while part := b"".join(islice(packed, REFERENCES_MAX)):
         yield _LIVE + part
-
-
-def pack_manifests(manifests: Iterable[Manifest]) -> Iterator[bytes]:
-    """The frames that name *manifests*."""
-    for batch in batches(manifests):
-        yield _MANIFESTS + packing.Packer().pack(batch)
-
-
-def manifests_in(frame: bytes) -> tuple[Manifest, ...]:
-    """The manifests that *frame* names; none if it is another kind of frame."""
-    return packing.unpack(frame[PREFIX_BYTES:]) if frame.startswith(_MANIFESTS) else ()
 
 
 def pack_owed(count: int) -> bytes:
