@@ -26,6 +26,8 @@ PACKAGES = (
 INTEGRATIONS = ("types", "queuesync", "celery", "django", "pydantic_ai", "sentry", "sqlalchemy")
 # Tables of names, which any package may use.
 NAMES = ("exports", "exception_names")
+# Only these may import `cluster`. So clients and workers load nothing of a node.
+OF_NODES = ("cluster", "gateway", "node", "cli", "testing", "chaos")
 FUNCTION_LINES_MAX = 50
 
 # The files and folders of the state machine, in layers. Each may import only those before it, even
@@ -266,6 +268,18 @@ def test_packages_import_one_way(package: str) -> None:
         if module.package == package
         for name, line in imports_in(module.nodes, module.path, prefix="")
         if any(is_within(name, f"quorate.{other}") for other in above)
+    ]
+
+    assert not wrong
+
+
+def test_clients_and_workers_do_not_import_the_cluster() -> None:
+    others = [each for each in (*PACKAGES, *INTEGRATIONS, *NAMES) if each not in OF_NODES]
+    wrong = [
+        f"{path}:{line} imports {name}"
+        for path in paths_of("__init__", "__main__", *others)
+        for name, line in read(path).imports
+        if is_within(name, "cluster")
     ]
 
     assert not wrong

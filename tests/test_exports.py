@@ -105,7 +105,6 @@ def test_what_a_module_of_handlers_imports_loads_neither_a_node_nor_the_worker()
 
     assert "quorate.worker.schedules" in loaded
     assert not re.findall(
-        r"quorate\.(cluster\.(?:state_machine|raft)|gateway\.server"
-        r"|worker\.(?:loading|session|runs|processes))",
+        r"quorate\.(cluster|gateway\.server|worker\.(?:loading|session|runs|processes))",
         loaded,
     )

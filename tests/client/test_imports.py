@@ -25,7 +25,6 @@ with BlockingClient() as client:
     assert client.task(handle.id)["status"] == "pending"
 print(*sys.modules)
 """
-OF_CLUSTER = {"compiled", "constants", "errors", "frozen_texts", "lineage", "results", "system"}
 
 
 def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluster):
@@ -35,13 +34,8 @@ def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluste
 
     assert done.returncode == 0, done.stderr
     loaded = set(done.stdout.split())
-
-    def parts_of(package):
-        return {name.split(".")[2] for name in loaded if name.startswith(f"quorate.{package}.")}
-
-    assert parts_of("cluster") <= OF_CLUSTER
     assert "quorate.client" in loaded
-    assert not loaded & {"quorate.gateway", "quorate.node", "quorate.cli"}
+    assert not loaded & {"quorate.cluster", "quorate.gateway", "quorate.node", "quorate.cli"}
     assert not loaded & {"pysyncobj", "aiohttp.web", "quorate.worker.worker"}
 
 
