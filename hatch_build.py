@@ -53,13 +53,16 @@ STATE_MACHINE = (
     "scheduling.batches", "scheduling.dropped_leases", "records.ready.gathering",
     "memory.notification_space", "submitting.origins", "submitting.adding", "submitting.same_id",
     "submitting.triage", "idempotency.idempotency_keys", "event_dates",
-    "tasks.backoff", "tasks.cancellation", "tasks.deadlines", "tasks.dependencies", "tasks.holds",
-    "tasks.family", "tasks.urgency", "holding_back.records", "holding_back.streaks",
+    "tasks.backoff", "tasks.cancellation", "tasks.deadlines",
+    "holding_back.records", "holding_back.streaks",
     "tasks.timeouts",
-    "unique.duplicates", "tasks.retries", "tasks.step_attempts", "tasks.step_pages", "tasks.steps",
+    "unique.duplicates", "tasks.retries",
     "tasks.durations", "tasks.leases", "tasks.outcomes", "tasks.overruns", "submitting.submissions",
-    "tasks.step_limits", "tasks.step_space", "tasks.suspects", "tasks.transitions", "tasks.uploads",
+    "tasks.suspects", "tasks.transitions", "tasks.uploads",
     "workflows.adding", "workflows.children", "workflows.endings", "workflows.runs",
+    "workflows.steps.dependencies", "workflows.steps.family", "workflows.steps.holds",
+    "workflows.steps.step_attempts", "workflows.steps.step_limits", "workflows.steps.step_pages",
+    "workflows.steps.step_space", "workflows.steps.steps", "workflows.steps.urgency",
 )  # fmt: skip
 # Do not add modules with `async def`. This mypyc compiles async iterators to code that crashes, and
 # its coroutine functions give wrong answers to the garbage collector.

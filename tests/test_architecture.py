@@ -55,6 +55,8 @@ LAYERS = {
         "snapshot", "invariants", "new_cluster",
     ),
 }  # fmt: skip
+# Files and folders that share the place of another, so that both may import each other.
+SAME_PLACE = {"workflows.steps": "tasks"}
 # The only imports in the other direction, and why.
 UPWARD = {
     ("parts", "state"): "the state holds its parts, and their functions take the state",
@@ -355,7 +357,8 @@ def test_the_state_machine_has_layers() -> None:
     }
 
     def top(name: str) -> str:
-        return name.partition(".")[0]
+        places = (place for each, place in SAME_PLACE.items() if is_within(name, each))
+        return next(places, name.partition(".")[0])
 
     def rank(name: str) -> int:
         return order.index(top(name) if top(name) in order else NEW_FEATURES)

@@ -35,7 +35,6 @@ from quorate.cluster.state_machine.statistics.part import (
 )
 from quorate.cluster.state_machine.store.part import STORE
 from quorate.cluster.state_machine.tasks.forgetting import FORGOTTEN
-from quorate.cluster.state_machine.tasks.headroom import DEBTS
 from quorate.cluster.state_machine.tasks.part import EVICTION, TASKS
 from quorate.cluster.state_machine.tasks.required_encryption import REQUIRED_ENCRYPTION
 from quorate.cluster.state_machine.type_options.part import TYPE_OPTIONS
@@ -45,6 +44,7 @@ from quorate.cluster.state_machine.workflows.holds_part import HOLDS
 from quorate.cluster.state_machine.workflows.kept_children import KEPT_CHILDREN
 from quorate.cluster.state_machine.workflows.orphans import ORPHANS
 from quorate.cluster.state_machine.workflows.part import WORKFLOWS
+from quorate.cluster.state_machine.workflows.steps.headroom import DEBTS
 
 PARTS = Parts(
     QUEUES,

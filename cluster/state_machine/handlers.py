@@ -62,7 +62,6 @@ import quorate.cluster.state_machine.tasks.queries
 import quorate.cluster.state_machine.tasks.required_encryption
 import quorate.cluster.state_machine.tasks.retries
 import quorate.cluster.state_machine.tasks.running_now
-import quorate.cluster.state_machine.tasks.waking
 import quorate.cluster.state_machine.uploads.changes
 import quorate.cluster.state_machine.uploads.queries
 import quorate.cluster.state_machine.versions
@@ -72,6 +71,7 @@ import quorate.cluster.state_machine.workflows.orphans
 import quorate.cluster.state_machine.workflows.queries
 import quorate.cluster.state_machine.workflows.runs
 import quorate.cluster.state_machine.workflows.signals
+import quorate.cluster.state_machine.workflows.steps.waking
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import REGISTRY

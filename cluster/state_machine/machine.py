@@ -49,8 +49,8 @@ from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import sampling
 from quorate.cluster.state_machine.statistics.records import Statistics
-from quorate.cluster.state_machine.tasks import step_output
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import step_output
 
 A = TypeVar("A")
 

@@ -14,9 +14,9 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.tasks.compensations import GROUP_CHARACTERS
 from quorate.cluster.state_machine.tasks.retries import RETRYABLE
 from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
+from quorate.cluster.state_machine.workflows.steps.compensations import GROUP_CHARACTERS
 from quorate.gateway.access.permits import acting_as, caller_queues, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ
 from quorate.gateway.resources import bulk_actions, resume_previews, settling

@@ -18,10 +18,10 @@ from quorate.base.values.step_values import (
 )
 from quorate.cluster.state_machine.model import FINAL
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.tasks import signal_reads
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from quorate.cluster.state_machine.workflows.steps import signal_reads
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import hides_content
 from quorate.gateway.access.roles import ADMIN, MONITOR, OPERATE, SUBMIT, WORK

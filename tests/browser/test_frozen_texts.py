@@ -9,7 +9,7 @@ import pytest
 from celery.exceptions import Ignore, Retry
 
 from quorate.celery.requests import _outcome_of
-from quorate.cluster.state_machine.tasks.child_retries import Obstacle
+from quorate.cluster.state_machine.workflows.steps.child_retries import Obstacle
 
 pytestmark = pytest.mark.skipif(
     not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"

@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import dependencies
+from quorate.cluster.state_machine.workflows.steps import dependencies
 
 STEPS_MAX: Final = 16  # For one command.
 

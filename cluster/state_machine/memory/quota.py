@@ -4,7 +4,7 @@ Tasks that have not ended may use six eighths of `memory_bytes_max`; beyond that
 refused. When total use exceeds seven eighths, ended tasks are evicted, starting with those that
 ended first. The eighth between these two thresholds is therefore available for recently ended tasks
 and their results. The last eighth is headroom for data that is never refused: leases, results,
-errors and workers. `tasks/headroom.py` lets workflows use it to get to their end.
+errors and workers. `workflows/steps/headroom.py` lets workflows use it to get to their end.
 
 Dead letters and the tasks that are kept for them are *protected* (`records/protected.py`). They are
 never evicted, and count with the unfinished tasks towards the six eighths. They hold up no work

@@ -17,9 +17,10 @@ from quorate.cluster.state_machine.records.steps import Step, Steps, outcome_siz
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import adding, origins
-from quorate.cluster.state_machine.tasks import steps, transitions, warning_texts
+from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.workflows import signals
+from quorate.cluster.state_machine.workflows.steps import steps, warning_texts
 
 
 def task_ended(state: State, task: Task) -> None:

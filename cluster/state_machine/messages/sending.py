@@ -32,11 +32,11 @@ from quorate.cluster.state_machine.scope import new_tasks
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import origins, submissions
 from quorate.cluster.state_machine.submitting.triage import require_looked_up
-from quorate.cluster.state_machine.tasks import steps
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.workflows import signals
+from quorate.cluster.state_machine.workflows.steps import steps
 
 # A second task would silently split the conversation if the sender has meant the first.
 _FOREIGN: Final = {

@@ -22,8 +22,8 @@ from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import with_error
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import compensations, family
 from quorate.cluster.state_machine.workflows.records import Deletions
+from quorate.cluster.state_machine.workflows.steps import compensations, family
 
 ANCESTOR_COST: Final = 30  # Examining an ancestor costs as much as this many plain tasks.
 

@@ -49,18 +49,16 @@ from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancel_requests,
+from quorate.cluster.state_machine.tasks import cancel_requests, restoring, retries
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     compensations,
     dormancy,
     erased_children,
     family,
-    restoring,
-    retries,
 )
-from quorate.cluster.state_machine.tasks.child_retries import Obstacle, Relatives
-from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps.child_retries import Obstacle, Relatives
 
 BYTES_MAX: Final = 400_000  # Of the tasks that one command changes: about 400 small ones.
 ROWS_BYTES_MAX: Final = 4 << 20  # Of their rows, which repeat what tasks share in memory.

@@ -27,16 +27,13 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancel_requests,
     cancellation,
-    dependencies,
-    family,
     restoring,
     retries,
     running_now,
-    steps,
     transitions,
-    waking,
 )
 from quorate.cluster.state_machine.workflows.records import Deletions
+from quorate.cluster.state_machine.workflows.steps import dependencies, family, steps, waking
 
 CHANGES_A_STEP_MAX = 20
 EXAMINED_A_UNIT = 50  # Changing one task takes about as long as examining this many tasks.

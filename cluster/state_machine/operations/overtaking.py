@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task, key_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks.child_retries import Relatives
+from quorate.cluster.state_machine.workflows.steps.child_retries import Relatives
 
 _Key = tuple[str, str]  # A queue and an ordering key.
 _RESUMES = (OperationKind.RESUME, OperationKind.RETRY_CHILDREN)

@@ -21,15 +21,15 @@ from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.tasks import retries
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     compensations,
-    retries,
     settling,
     step_losses,
 )
-from quorate.cluster.state_machine.tasks.child_retries import Obstacle, Path, Relatives
-from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps.child_retries import Obstacle, Path, Relatives
 
 # Why a resume leaves a task out.
 LeftOut = Literal[

@@ -22,7 +22,8 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import forwarding, leases, step_output
+from quorate.cluster.state_machine.tasks import leases
+from quorate.cluster.state_machine.workflows.steps import forwarding, step_output
 
 
 class _NewValues(NamedTuple):

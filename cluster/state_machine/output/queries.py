@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import step_output
+from quorate.cluster.state_machine.workflows.steps import step_output
 
 PAGE_VALUES_MAX = 2_000  # Twice a batch, so that a reader can catch up with a busy writer.
 

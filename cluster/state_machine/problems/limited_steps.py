@@ -21,8 +21,8 @@ from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.problems.progress import BACKLOG, BACKLOG_MS, Backlog
 from quorate.cluster.state_machine.statistics.lapses import MINUTE_MS
 from quorate.cluster.state_machine.statistics.records import SAMPLE_MS
-from quorate.cluster.state_machine.tasks import step_limits
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import step_limits
 
 _KEPT_MS: Final = (history.TREND_MINUTES + 1) * MINUTE_MS
 _STEP_WORK: Final = 4

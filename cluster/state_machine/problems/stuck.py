@@ -38,8 +38,9 @@ from quorate.cluster.state_machine.scheduling import stepping_aside
 from quorate.cluster.state_machine.searches.similar_types import similar_type
 from quorate.cluster.state_machine.searches.waiting import is_served
 from quorate.cluster.state_machine.sorted_records import Ordered
-from quorate.cluster.state_machine.tasks import headroom, suspects
+from quorate.cluster.state_machine.tasks import suspects
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import headroom
 
 NO_WORKER: Final = "no_worker"
 SMALL_LIMIT: Final = "small_limit"

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.problems.census import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.statistics.known_signals import KnownSignals
-from quorate.cluster.state_machine.tasks import signal_reads
+from quorate.cluster.state_machine.workflows.steps import signal_reads
 
 UNREAD_SIGNALS: Final = "unread_signals"
 

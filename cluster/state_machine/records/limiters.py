@@ -11,7 +11,8 @@ A limiter keeps the waiters that it blocks in *lines*: one for each queue that i
 and one for all other queues. See `flow_control/lines.py`.
 
 A *function*, which is a step of a workflow, can have limits too. Waiting functions are not waiters.
-They form a separate line, where each gets a *turn*: a time to ask again (`tasks/step_limits.py`).
+They form a separate line, where each gets a *turn*: a time to ask again
+(`workflows/steps/step_limits.py`).
 """
 
 from __future__ import annotations

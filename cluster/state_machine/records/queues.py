@@ -61,7 +61,8 @@ class Queue:
         self.tenant_weights: dict[str, int] = {}
         self.tenants: Tenants | None = None  # The fair scheduling state of the tenants, if any.
         self.keys: dict[str, KeyLine] = {}
-        # The keys of ended tasks whose descendants go on, with the task ids: see `tasks/holds.py`.
+        # The keys of ended tasks whose descendants go on, with the task ids: see
+        # `workflows/steps/holds.py`.
         self.held_keys: dict[str, str] = {}
         # How many runs have timed out but may go on: see `tasks/overruns.py`.
         self.overruns = 0

@@ -1,8 +1,8 @@
 """Where each value in the output of a task with steps comes from.
 
-Such a task keeps its output across runs. `tasks/step_output.py` uses these records to replace only
-the values of steps that run again. A *source* is the code that has emitted a value. Each
-replacement begins a new *epoch*, and a *cut* says how many values it has left unchanged.
+Such a task keeps its output across runs. `workflows/steps/step_output.py` uses these records to
+replace only the values of steps that run again. A *source* is the code that has emitted a value.
+Each replacement begins a new *epoch*, and a *cut* says how many values it has left unchanged.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The steps of one task (a workflow), as plain data with counts. `tasks/steps.py` has the rules.
+"""The steps of one task (a workflow), as plain data with counts. `workflows/` has the rules.
 
 A step is a function that the handler calls, a sleep, a signal, a child task, a dependency or a
 request to cancel. It is *open* until it ends with an *outcome*. `workflows/invariants.py` checks
@@ -58,7 +58,7 @@ class Attempts(NamedTuple):
     has_counted: bool = False  # Whether that attempt is one of `failed`.
     limits: tuple[tuple[str, int], ...] = ()  # As in `TaskSpec`, since version 6.
     # Wall time. If `token` is set, the limits let the attempt start then. Otherwise the attempt
-    # waits for its limits, and asks them again then: see `tasks/step_limits.py`.
+    # waits for its limits, and asks them again then: see `workflows/steps/step_limits.py`.
     turn_ms: int = 0
 
     @property
@@ -189,7 +189,8 @@ class Step:
         self.task_id: str | None = None  # The id of the child or of the dependency.
         self.code_version: str | None = None
         # For a dependency, a unique number that sorts by age. For a sleep, or a function in its
-        # backoff, a `due_key` with the end time. For a signal, see `tasks/later_signals.py`.
+        # backoff, a `due_key` with the end time. For a signal, see
+        # `workflows/steps/later_signals.py`.
         self.order = 0
         self.is_dated = False  # Whether the end of a sleep is calendar time.
         self.owner: Task | None = None  # Its task, only while an index of `Workflows` has the step.
@@ -294,7 +295,7 @@ class Steps:
         has_restarted_cancelled: it has restarted after that request. Another restart cancels it.
         was_cut_off: a timeout or a crash has ended the last run, and no step was known to run.
         dormant_at: set while a task that was unfinished in a backup waits to be revived, to the
-            value of `ended` in that backup. See `tasks/dormancy.py`.
+            value of `ended` in that backup. See `workflows/steps/dormancy.py`.
     """
 
     __slots__ = (
@@ -374,7 +375,7 @@ class Steps:
         self.has_restarted_cancelled = False
         self.warnings: tuple[str, ...] = ()  # Distinct texts, at most `WARNINGS_MAX`.
         self.seen: int | None = None  # The last position that any run is known to have reacted to.
-        self.read: tuple[tuple[str, int], ...] | None = None  # See `tasks/signal_reads.py`.
+        self.read: tuple[tuple[str, int], ...] | None = None  # See `signal_reads.py`.
         self.failed_token = 0  # The newest lease that has failed because of a function.
         self.was_cut_off = False
         self.resumable: dict[str, Resumable] | None = None  # By the names of their steps.

@@ -35,8 +35,8 @@ from quorate.cluster.state_machine.resubmitting.commands import (
     SavedStep,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import compensations
 from quorate.cluster.state_machine.uploads.queries import read_whole
+from quorate.cluster.state_machine.workflows.steps import compensations
 
 # The limits of one command. A larger record has a command of its own.
 RECORDS_MAX: Final = 500
@@ -110,8 +110,8 @@ def _error(root: Task, time: str) -> str:
 def _tree(state: State, task: Task, *, is_awaited: bool) -> Iterator[list[_Record]]:
     """Yield the records of *task* and its descendants, in groups that must stay together.
 
-    An unfinished task becomes dormant (`tasks/dormancy.py`) if it *is_awaited*. Otherwise it was
-    being cancelled.
+    An unfinished task becomes dormant (`workflows/steps/dormancy.py`) if it *is_awaited*. Otherwise
+    it was being cancelled.
     """
     steps = steps_of(task) or Steps(0)
     goes_on = is_awaited and not task.status.is_final

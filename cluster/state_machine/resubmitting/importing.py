@@ -1,8 +1,8 @@
 """Stores a workflow from a backup, a part at a time. Nothing runs, and nobody is notified.
 
-All its tasks are stored as ended ones, and the root as a dead letter. `tasks/dormancy.py` says how
-they go on. A task is *whole* once all its steps and descendants have arrived. Until then, it has
-`Steps.source`, and is neither retried nor archived.
+All its tasks are stored as ended ones, and the root as a dead letter. `workflows/steps/dormancy.py`
+says how they go on. A task is *whole* once all its steps and descendants have arrived. Until then,
+it has `Steps.source`, and is neither retried nor archived.
 """
 
 from __future__ import annotations
@@ -54,18 +54,11 @@ from quorate.cluster.state_machine.resubmitting.commands import (
 from quorate.cluster.state_machine.scope import all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import origins
-from quorate.cluster.state_machine.tasks import (
-    family,
-    leases,
-    restoring,
-    step_retries,
-    steps,
-    transitions,
-    uploads,
-)
+from quorate.cluster.state_machine.tasks import leases, restoring, transitions, uploads
 from quorate.cluster.state_machine.tasks.queries import first_status
 from quorate.cluster.state_machine.workflows import kept_children
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import family, step_retries, steps
 
 
 def _described(command: Resubmit) -> dict[str, Any]:

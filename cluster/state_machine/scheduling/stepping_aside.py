@@ -1,8 +1,8 @@
 """Keeps a task out of its line while it shuns all free workers or waits for space, and returns it.
 
 It leases nothing, so a task that has returned obeys all limits and turns. `tasks/last_attempts.py`
-says which worker a task shuns, and `tasks/headroom.py` which task gets space. Each move costs one
-unit of the log entry's work budget.
+says which worker a task shuns, and `workflows/steps/headroom.py` which task gets space. Each move
+costs one unit of the log entry's work budget.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from quorate.cluster.state_machine.records.ready.aside import reason_of
 from quorate.cluster.state_machine.records.tasks import Task, waits_for_space
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import headroom, last_attempts, transitions
+from quorate.cluster.state_machine.tasks import last_attempts, transitions
+from quorate.cluster.state_machine.workflows.steps import headroom
 
 
 def step_aside(state: State, task: Task, tail: str) -> bool:

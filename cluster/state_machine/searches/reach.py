@@ -27,12 +27,9 @@ from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
-    child_retries,
-    compensations,
-)
-from quorate.cluster.state_machine.tasks.steps import STEPS_A_UNIT
+from quorate.cluster.state_machine.tasks import cancellation
+from quorate.cluster.state_machine.workflows.steps import child_retries, compensations
+from quorate.cluster.state_machine.workflows.steps.steps import STEPS_A_UNIT
 
 _TASK_WORK: Final = 5  # The cost of counting a task.
 _PARENT_WORK: Final = 25  # The cost of searching its children.

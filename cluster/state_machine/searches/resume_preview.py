@@ -38,16 +38,16 @@ from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.tasks import retries
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     dependencies,
     later_signals,
-    retries,
     settling,
     step_losses,
 )
-from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
-from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps.child_retries import Path, Relatives
 
 NAMES_MAX: Final = 50  # In each list that a user sees.
 _TASK_WORK: Final = 50

@@ -34,7 +34,8 @@ from quorate.cluster.state_machine.records.tasks import (
 from quorate.cluster.state_machine.scheduling import batches, isolation
 from quorate.cluster.state_machine.searches.similar_types import similar_type
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import headroom, last_attempts
+from quorate.cluster.state_machine.tasks import last_attempts
+from quorate.cluster.state_machine.workflows.steps import headroom
 
 
 class Waiting(NamedTuple):

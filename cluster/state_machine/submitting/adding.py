@@ -22,9 +22,10 @@ from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, blank_
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting
-from quorate.cluster.state_machine.tasks import at_most_once, dependencies, transitions, uploads
+from quorate.cluster.state_machine.tasks import at_most_once, transitions, uploads
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.cluster.state_machine.unique import duplicates
+from quorate.cluster.state_machine.workflows.steps import dependencies
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 

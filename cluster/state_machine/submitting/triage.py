@@ -23,9 +23,10 @@ from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import origins, same_id
-from quorate.cluster.state_machine.tasks import dependencies, uploads
+from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.unique import duplicates
+from quorate.cluster.state_machine.workflows.steps import dependencies
 
 
 def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patterns) -> None:

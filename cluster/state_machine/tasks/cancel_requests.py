@@ -37,27 +37,29 @@ from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancellation,
-    child_retries,
-    compensations,
-    dependencies,
-    dormancy,
-    family,
     leases,
-    reopening,
     restoring,
     retries,
-    step_losses,
-    step_retries,
-    steps,
     transitions,
 )
-from quorate.cluster.state_machine.tasks.child_retries import Relatives
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel
 from quorate.cluster.state_machine.workflows.records import (
     CANCELS,
     KeptChildren,
     Release,
 )
+from quorate.cluster.state_machine.workflows.steps import (
+    child_retries,
+    compensations,
+    dependencies,
+    dormancy,
+    family,
+    reopening,
+    step_losses,
+    step_retries,
+    steps,
+)
+from quorate.cluster.state_machine.workflows.steps.child_retries import Relatives
 
 
 @handles(Cancel, code=10, since=1, traffic=UPKEEP, scope=of_task, describe=all_fields)

@@ -32,14 +32,9 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    leases,
-    overruns,
-    steps,
-    transitions,
-    warning_texts,
-)
+from quorate.cluster.state_machine.tasks import leases, overruns, transitions
 from quorate.cluster.state_machine.workflows.records import Cancellation, Workflows
+from quorate.cluster.state_machine.workflows.steps import steps, warning_texts
 
 _FORCED: Final = "the task was cancelled by force, so its handler has had no chance to compensate"
 

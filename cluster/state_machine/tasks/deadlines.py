@@ -11,7 +11,8 @@ from quorate.cluster.state_machine.model import SCHEDULED, due_key, due_ms
 from quorate.cluster.state_machine.records.tasks import Task, is_dead_letter
 from quorate.cluster.state_machine.state import State, by_timer
 from quorate.cluster.state_machine.store.records import Store
-from quorate.cluster.state_machine.tasks import transitions, urgency
+from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.workflows.steps import urgency
 
 
 def next_timer_ms(state: State) -> int | None:

@@ -55,14 +55,12 @@ from quorate.cluster.state_machine.records.tasks import (
 )
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    at_most_once,
-    durations,
+from quorate.cluster.state_machine.tasks import at_most_once, durations, transitions
+from quorate.cluster.state_machine.workflows.steps import (
     headroom,
     step_output,
     step_pages,
     step_retries,
-    transitions,
 )
 
 PREFETCH_WAIT_MS: Final = 1_000  # A worker starts or returns a prefetched task within this time.

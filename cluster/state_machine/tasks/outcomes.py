@@ -47,10 +47,6 @@ from quorate.cluster.state_machine.tasks import (
     leases,
     overruns,
     restoring,
-    signal_reads,
-    step_attempts,
-    step_failures,
-    step_retries,
     suspects,
     transitions,
     uploads,
@@ -64,6 +60,12 @@ from quorate.cluster.state_machine.tasks.commands import (
     Fail,
     Release,
     Report,
+)
+from quorate.cluster.state_machine.workflows.steps import (
+    signal_reads,
+    step_attempts,
+    step_failures,
+    step_retries,
 )
 
 # The maximum number of consecutive failed starts. With `UNSTARTED_BACKOFF`, these tries are spread

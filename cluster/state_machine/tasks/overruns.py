@@ -21,7 +21,8 @@ from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, TaskRun, key_of
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import holds, transitions
+from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.workflows.steps import holds
 
 
 def begin(state: State, task: Task, run: TaskRun) -> None:

@@ -11,7 +11,8 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records import disk_use, keys, sizes
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, steps, transitions
+from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.workflows.steps import steps
 
 _FULL = Refused(
     Refusal.CLUSTER_FULL,

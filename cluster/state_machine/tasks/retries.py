@@ -40,30 +40,32 @@ from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
+    exceptions,
+    leases,
+    outcomes,
+    restoring,
+    suspects,
+    transitions,
+)
+from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
+from quorate.cluster.state_machine.type_options.records import OptionsByType
+from quorate.cluster.state_machine.workflows.records import RESUMES_DEPENDANT, KeptChildren, Release
+from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     compensations,
     dependencies,
     dormancy,
-    exceptions,
     family,
     holds,
     later_signals,
-    leases,
-    outcomes,
     reopening,
-    restoring,
     settling,
     step_losses,
     step_retries,
     steps,
-    suspects,
-    transitions,
     warning_texts,
 )
-from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
-from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
-from quorate.cluster.state_machine.type_options.records import OptionsByType
-from quorate.cluster.state_machine.workflows.records import RESUMES_DEPENDANT, KeptChildren, Release
+from quorate.cluster.state_machine.workflows.steps.child_retries import Path, Relatives
 
 RETRYABLE: tuple[TaskStatus, ...] = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
 _SUGGESTED_MAX = 5  # How many steps the refusal of an unknown step lists.

@@ -16,8 +16,9 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, step_attempts, steps, transitions
+from quorate.cluster.state_machine.tasks import leases, transitions
 from quorate.cluster.state_machine.tasks.commands import Accepted, RunNow
+from quorate.cluster.state_machine.workflows.steps import step_attempts, steps
 
 
 @handles(RunNow, code=82, since=INCIDENTS_FROM, traffic=UPKEEP, scope=of_task, describe=all_fields)

@@ -35,7 +35,8 @@ from quorate.cluster.state_machine.model import (
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_cancelled
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, step_attempts, transitions
+from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.workflows.steps import step_attempts
 
 LOSSES_SUSPECTED = 2  # A task becomes a suspect when it has lost this many workers in a row.
 # The same for a worker whose handlers run in child processes. They seldom crash the worker itself,

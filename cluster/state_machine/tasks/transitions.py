@@ -49,8 +49,9 @@ from quorate.cluster.state_machine.records.tasks import (
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.statistics import counting, lapses
-from quorate.cluster.state_machine.tasks import forgetting, last_attempts, late_steps
+from quorate.cluster.state_machine.tasks import forgetting, last_attempts
 from quorate.cluster.state_machine.workflows.records import KEEPS_DEPENDANT, KeptChildren, Release
+from quorate.cluster.state_machine.workflows.steps import late_steps
 
 
 def run_of(state: State, task: Task) -> TaskRun:

@@ -13,8 +13,9 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import steps, uploads
+from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.uploads.records import Upload, Uploads
+from quorate.cluster.state_machine.workflows.steps import steps
 
 
 def _dump(state: State) -> Contents:

@@ -1,1 +1,1 @@
-"""What workers and clients do with steps, and what follows when a task ends."""
+"""All rules about steps: what workers and clients do with them, and what follows a task's end."""

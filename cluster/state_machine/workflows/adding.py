@@ -50,28 +50,24 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import Scope, new_tasks, of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
+from quorate.cluster.state_machine.tasks import cancellation, leases, outcomes, transitions, uploads
+from quorate.cluster.state_machine.tasks.commands import Accepted
+from quorate.cluster.state_machine.uploads.records import Upload
+from quorate.cluster.state_machine.workflows import children, resuming, runs
+from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
+from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import (
     dependencies,
     family,
     headroom,
-    leases,
-    outcomes,
     settling,
     step_attempts,
     step_limits,
     step_retries,
     step_space,
     steps,
-    transitions,
-    uploads,
     warning_texts,
 )
-from quorate.cluster.state_machine.tasks.commands import Accepted
-from quorate.cluster.state_machine.uploads.records import Upload
-from quorate.cluster.state_machine.workflows import children, resuming, runs
-from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep
-from quorate.cluster.state_machine.workflows.records import Workflows
 
 _new: Final = tuple.__new__  # Creates a NamedTuple three times as fast as its constructor.
 _COMPLETED: Final = StepStatus.COMPLETED

@@ -31,22 +31,19 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import origins
 from quorate.cluster.state_machine.submitting.adding import add_unchecked
 from quorate.cluster.state_machine.submitting.triage import require_looked_up
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.tasks import restoring, retries, transitions, uploads
+from quorate.cluster.state_machine.type_options.records import OptionsByType
+from quorate.cluster.state_machine.workflows.records import REPORTS, KeptChildren, Release
+from quorate.cluster.state_machine.workflows.steps import (
     dependencies,
     erased_children,
     forwarding,
     holds,
-    restoring,
-    retries,
     step_losses,
     step_output,
     step_retries,
     steps,
-    transitions,
-    uploads,
 )
-from quorate.cluster.state_machine.type_options.records import OptionsByType
-from quorate.cluster.state_machine.workflows.records import REPORTS, KeptChildren, Release
 
 
 def check(state: State, new_tasks: list[NewTask], visible: Patterns) -> Refused | None:

@@ -13,8 +13,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import restoring, retries, steps
-from quorate.cluster.state_machine.tasks.child_retries import Path, Relatives
+from quorate.cluster.state_machine.tasks import restoring, retries
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.records import (
     KEEPS_DEPENDANT,
@@ -22,6 +21,8 @@ from quorate.cluster.state_machine.workflows.records import (
     KeptChildren,
     Release,
 )
+from quorate.cluster.state_machine.workflows.steps import steps
+from quorate.cluster.state_machine.workflows.steps.child_retries import Path, Relatives
 
 
 def note(state: State, dependency: Task | None, dependency_id: str, dependant: str) -> None:

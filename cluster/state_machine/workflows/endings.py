@@ -15,8 +15,10 @@ from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.records.steps import ERASED, Step
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
+from quorate.cluster.state_machine.tasks import cancellation
+from quorate.cluster.state_machine.workflows import kept_children, notifications, resuming, revivals
+from quorate.cluster.state_machine.workflows.records import Deletions, Workflows
+from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     dependencies,
     erased_children,
@@ -26,8 +28,6 @@ from quorate.cluster.state_machine.tasks import (
     step_attempts,
     steps,
 )
-from quorate.cluster.state_machine.workflows import kept_children, notifications, resuming, revivals
-from quorate.cluster.state_machine.workflows.records import Deletions, Workflows
 
 
 def task_ended(state: State, task: Task) -> None:

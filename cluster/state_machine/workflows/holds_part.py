@@ -1,4 +1,4 @@
-"""Holds as a part of the state. `tasks/holds.py` has the rules."""
+"""Holds as a part of the state. `workflows/steps/holds.py` has the rules."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import holds
 from quorate.cluster.state_machine.tasks.part import values_of_past
 from quorate.cluster.state_machine.workflows.records import Hold, Holds
+from quorate.cluster.state_machine.workflows.steps import holds
 
 _HOLDS = Layout(Hold, last={})
 

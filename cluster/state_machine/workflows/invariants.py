@@ -13,13 +13,14 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancellation, child_retries, family
+from quorate.cluster.state_machine.tasks import cancellation
 from quorate.cluster.state_machine.workflows.records import (
     CANCELS,
     REPORTS,
     KeptChildren,
     Workflows,
 )
+from quorate.cluster.state_machine.workflows.steps import child_retries, family
 
 
 def check(state: State) -> Iterator[str]:

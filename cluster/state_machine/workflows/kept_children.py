@@ -62,16 +62,7 @@ from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_
 from quorate.cluster.state_machine.registry import UPKEEP, answers, handles
 from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancel_requests,
-    child_retries,
-    compensations,
-    dependencies,
-    family,
-    restoring,
-    steps,
-    transitions,
-)
+from quorate.cluster.state_machine.tasks import cancel_requests, restoring, transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows import dependants
 from quorate.cluster.state_machine.workflows.records import (
@@ -82,6 +73,13 @@ from quorate.cluster.state_machine.workflows.records import (
     REPORTS,
     KeptChildren,
     Release,
+)
+from quorate.cluster.state_machine.workflows.steps import (
+    child_retries,
+    compensations,
+    dependencies,
+    family,
+    steps,
 )
 
 # The most children that one `ReleaseChildren` handles, and the size of their rows.

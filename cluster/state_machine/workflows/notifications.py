@@ -22,8 +22,9 @@ from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, tenant_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import adding, origins
-from quorate.cluster.state_machine.tasks import steps, transitions
+from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
+from quorate.cluster.state_machine.workflows.steps import steps
 
 RESULT_BYTES_MAX: Final = 64 << 10  # Of a larger result, only the size is given.
 ERROR_CHARACTERS_MAX: Final = 16 << 10

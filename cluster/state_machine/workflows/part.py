@@ -29,9 +29,10 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import steps, transitions
+from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.workflows import endings, invariants
 from quorate.cluster.state_machine.workflows.records import Cancellation, Ending, Workflows
+from quorate.cluster.state_machine.workflows.steps import steps
 
 _FREED_A_STEP: Final = 1_000  # `_free` pauses after this much work. A task or a step counts as 1.
 _RECORD_WORK: Final = 5  # The work of freeing a `Steps` record itself.

@@ -20,7 +20,8 @@ from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import later_signals, retries, step_pages
+from quorate.cluster.state_machine.tasks import retries
+from quorate.cluster.state_machine.workflows.steps import later_signals, step_pages
 
 
 @dataclass(frozen=True, slots=True)

@@ -187,7 +187,7 @@ class Hold:
 
 
 class Holds:
-    """All holds. `tasks/holds.py` has the rules."""
+    """All holds. `workflows/steps/holds.py` has the rules."""
 
     __slots__ = ("by_member", "by_number")
 

@@ -57,20 +57,18 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
+from quorate.cluster.state_machine.tasks import cancellation, leases, transitions
+from quorate.cluster.state_machine.type_options.records import OptionsByType
+from quorate.cluster.state_machine.workflows.commands import NewStep
+from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     family,
     headroom,
-    leases,
     step_losses,
     step_retries,
     steps,
-    transitions,
     warning_texts,
 )
-from quorate.cluster.state_machine.type_options.records import OptionsByType
-from quorate.cluster.state_machine.workflows.commands import NewStep
 
 RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 1,000 new children.
 _REPEATS: Final = "; `anew` would repeat "

@@ -1,6 +1,6 @@
 """Lets the children of a workflow from a backup go on, after the workflow itself was retried.
 
-Until it is *revived* here, such a child is *dormant*: see `tasks/dormancy.py`.
+Until it is *revived* here, such a child is *dormant*: see `workflows/steps/dormancy.py`.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.steps import STEPS_AT_STAKE, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.tasks import retries
+from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import (
     dormancy,
     family,
     holds,
-    retries,
     steps,
     warning_texts,
 )
-from quorate.cluster.state_machine.workflows.records import Workflows
 
 _GONE: Final = "a child from the backup was removed before the retry, so its step is cancelled"
 _WITHOUT_KEY: Final = "its children from the backup have gone on while this task lacked its key"

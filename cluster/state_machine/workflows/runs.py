@@ -25,20 +25,22 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancellation,
     exceptions,
-    headroom,
-    later_signals,
     leases,
     outcomes,
     overruns,
-    signal_reads,
-    step_output,
-    step_retries,
-    steps,
     suspects,
     transitions,
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted
 from quorate.cluster.state_machine.workflows.commands import Restart, Suspend
+from quorate.cluster.state_machine.workflows.steps import (
+    headroom,
+    later_signals,
+    signal_reads,
+    step_output,
+    step_retries,
+    steps,
+)
 
 READERS_MAX: Final = 16  # For this many workers, a task remembers which of its steps they keep.
 

@@ -32,16 +32,10 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import SUBMISSION, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    later_signals,
-    outcomes,
-    restoring,
-    step_space,
-    steps,
-    waking,
-)
+from quorate.cluster.state_machine.tasks import outcomes, restoring
 from quorate.cluster.state_machine.workflows import runs
 from quorate.cluster.state_machine.workflows.commands import Signal, Signalled
+from quorate.cluster.state_machine.workflows.steps import later_signals, step_space, steps, waking
 
 # Signals are refused beyond this share of a task's limits, so that its handler can still restart.
 SHARE_PERCENT: Final = 90

@@ -31,7 +31,7 @@ IN_SPITE_OF_CANCEL: Final = Prefix("in spite of the cancel", ", ")
 # The error of a workflow from a backup: until its last part has come, and afterwards.
 INCOMPLETE: Final = Prefix("resubmit_incomplete:")
 RESUBMITTED: Final = Prefix("resubmitted:")
-# The error of a child that waits for its workflow to be retried: see `tasks/dormancy.py`.
+# The error of a child that waits for its workflow to be retried: see `workflows/steps/dormancy.py`.
 DORMANT: Final = RESUBMITTED.message("this child is from a backup, and goes on with its workflow")
 # The error of a task or a step at which a retry has stopped, because it cannot resume a child.
 STOPPED: Final = Prefix("retry_stopped", ": ")

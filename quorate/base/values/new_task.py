@@ -93,7 +93,7 @@ class TaskSpec(NamedTuple):
     notify: Notify | None = None
     is_large: bool = False  # If true, `NewTask.payload` is the ticket of an upload.
     replay: int = FIRST_REPLAY  # The state machine sets it together with `has_steps`.
-    is_urgent: bool = False  # Only the state machine sets it: see `tasks/urgency.py`.
+    is_urgent: bool = False  # Only the state machine sets it: see `workflows/steps/urgency.py`.
     # The names of the options that the caller did not choose, such as `timeout` or `meta.release`.
     # None: the submitter has not said.
     implicit: tuple[str, ...] | None = None

@@ -71,8 +71,8 @@ OWNERS_FROM: Final = 4
 PAUSES_FROM: Final = 4
 # The state keeps a week of statistics (`statistics/`).
 STATISTICS_FROM: Final = 4
-# Tasks can have steps, children, dependencies and a notification (`tasks/steps.py`, `workflows/`),
-# and can be cancelled by force (`tasks/cancellation.py`).
+# Tasks can have steps, children, dependencies and a notification (`workflows/`), and can be
+# cancelled by force (`tasks/cancellation.py`).
 STEPS_FROM: Final = 4
 # The store keeps values by bucket and key (`store/`).
 STORE_FROM: Final = 4
@@ -106,10 +106,11 @@ REFUSED_STARTS_FROM: Final = 5
 # A workflow keeps the version by which it is replayed, and goes only to workers that have it
 # (`TaskSpec.replay`). With the second version of replays:
 # - A function can be an open step with its own attempts. A timeout or a crash fails that step, and
-#   not the task (`tasks/step_attempts.py`, `tasks/step_failures.py`).
+#   not the task (`workflows/steps/step_attempts.py`, `workflows/steps/step_failures.py`).
 # - A step can be a compensation, which a request to cancel leaves alone, and which a retry does not
-#   forget (`tasks/cancellation.py`, `tasks/step_retries.py`).
-# - Steps keep a digest of their inputs, and tasks keep warnings (`tasks/warning_texts.py`).
+#   forget (`tasks/cancellation.py`, `workflows/steps/step_retries.py`).
+# - Steps keep a digest of their inputs, and tasks keep warnings
+#   (`workflows/steps/warning_texts.py`).
 REPLAY_FROM: Final = 5
 # A blocked workflow is woken on request, and by a signal that it does not wait for (`waking.py`).
 WAKING_FROM: Final = 5
@@ -217,10 +218,10 @@ ROUND_ROBIN_FROM: Final = 5
 # fails only its step, and leaves space for the compensation (`step_space.py`).
 STEP_SPACE_FROM: Final = 5
 
-# A workflow that a timer, a signal or a cancel has woken goes first (`tasks/urgency.py`).
+# A workflow that a timer, a signal or a cancel has woken goes first (`workflows/steps/urgency.py`).
 URGENCY_FROM: Final = 8
 
-# A workflow can come back from a backup (`resubmitting/`, `tasks/dormancy.py`).
+# A workflow can come back from a backup (`resubmitting/`, `workflows/steps/dormancy.py`).
 RESUBMIT_FROM: Final = 7
 # A task gets a warning if a request to cancel it spares a compensation.
 SPARED_FROM: Final = 7
@@ -358,7 +359,8 @@ ADVANCING_FROM: Final = 12
 LAST_ATTEMPTS_FROM: Final = 12
 # A resume can give a step its result, go past a compensation, or accept inputs (`settling.py`).
 SETTLING_FROM: Final = 12
-# A full cluster accepts what lets workflows end, and the run of a schedule (`tasks/headroom.py`).
+# A full cluster accepts what lets workflows end, and the run of a schedule
+# (`workflows/steps/headroom.py`).
 HEADROOM_FROM: Final = 12
 # With `CatchUp.ALL`, an occurrence joins the backlog instead of being skipped
 # (`schedules/due_occurrences.py`).
@@ -372,7 +374,8 @@ ASYNC_SLOTS_FROM: Final = 12
 # Workers put their declarations in force (`owners/in_force.py`), and hold a queue that lacks its
 # settings (`flow_control/changes.py`).
 DECLARATIONS_FROM: Final = 12
-# A cancelled workflow says if a step has completed in spite of that (`tasks/late_steps.py`).
+# A cancelled workflow says if a step has completed in spite of that
+# (`workflows/steps/late_steps.py`).
 LATE_STEPS_FROM: Final = 12
 # A resumed task gets the timeout of its type if that is longer (`tasks/retries.py`).
 LONGER_TIMEOUTS_FROM: Final = 12

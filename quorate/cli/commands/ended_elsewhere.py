@@ -36,8 +36,8 @@ from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import compensations, step_losses
 from quorate.cluster.state_machine.uploads.queries import read_whole
+from quorate.cluster.state_machine.workflows.steps import compensations, step_losses
 from quorate.protocol import types
 from quorate.protocol.wire.encoding import decode_stored
 from quorate.protocol.wire.timestamps import format_ms

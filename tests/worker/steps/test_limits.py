@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from quorate import BlockingClient, Limit, Retry, task
-from quorate.cluster.state_machine.tasks import step_limits
+from quorate.cluster.state_machine.workflows.steps import step_limits
 from tests.cluster.state_machine.forms import sources_only
 from tests.shared_list import SharedList
 from tests.worker.steps.trail import settle, started, statuses

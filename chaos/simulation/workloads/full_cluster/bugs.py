@@ -9,8 +9,8 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace, w
 from quorate.chaos.simulation.workloads.full_cluster.workload import DRAINS
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import headroom
 from quorate.cluster.state_machine.workflows import adding
+from quorate.cluster.state_machine.workflows.steps import headroom
 
 
 @planted("headroom-unused", DRAINS, profile="full-cluster")

@@ -9,7 +9,8 @@ from quorate.chaos.simulation.workloads.resubmits.invariants import (
 )
 from quorate.chaos.simulation.workloads.resubmits.removed_tasks import NOT_RUN_AGAIN
 from quorate.cluster.state_machine.resubmitting import importing
-from quorate.cluster.state_machine.tasks import dormancy, forgetting
+from quorate.cluster.state_machine.tasks import forgetting
+from quorate.cluster.state_machine.workflows.steps import dormancy
 
 
 @planted("half-a-workflow-retried", removes=WAITS_UNTIL_WHOLE, profile="workflows")

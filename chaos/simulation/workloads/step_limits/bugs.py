@@ -13,7 +13,8 @@ from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.steps import Attempts
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import step_limits, uploads
+from quorate.cluster.state_machine.tasks import uploads
+from quorate.cluster.state_machine.workflows.steps import step_limits
 
 _planted = partial(planted, profile="step-limits")
 

@@ -28,24 +28,7 @@ from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
-    dependencies,
-    family,
-    forwarding,
-    holds,
-    leases,
-    retries,
-    step_losses,
-    step_output,
-    step_retries,
-    step_space,
-    steps,
-    suspects,
-    transitions,
-    urgency,
-    waking,
-)
+from quorate.cluster.state_machine.tasks import cancellation, leases, retries, suspects, transitions
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry, Wake
 from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.workflows import (
@@ -58,6 +41,19 @@ from quorate.cluster.state_machine.workflows import (
     signals,
 )
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
+from quorate.cluster.state_machine.workflows.steps import (
+    dependencies,
+    family,
+    forwarding,
+    holds,
+    step_losses,
+    step_output,
+    step_retries,
+    step_space,
+    steps,
+    urgency,
+    waking,
+)
 
 PROFILE = "workflows"
 GROUP = "workflows"  # Another workload that uses `bug_in` or `skip_bug` passes its own group.

@@ -6,7 +6,10 @@ from functools import partial
 from typing import Any
 
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows import resuming
+from quorate.cluster.state_machine.workflows.commands import AddSteps
+from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     erased_children,
     reopening,
@@ -14,9 +17,6 @@ from quorate.cluster.state_machine.tasks import (
     step_retries,
     steps,
 )
-from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.workflows import resuming
-from quorate.cluster.state_machine.workflows.commands import AddSteps
 
 PROFILE = "mending"
 

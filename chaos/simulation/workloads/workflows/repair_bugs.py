@@ -9,17 +9,16 @@ from quorate.base.values.step_values import CANCEL
 from quorate.chaos.simulation.workloads.workflows.bugs import bug_in, skip_bug
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import deleting, resumes
-from quorate.cluster.state_machine.tasks import (
-    cancel_requests,
+from quorate.cluster.state_machine.tasks import cancel_requests, retries
+from quorate.cluster.state_machine.workflows import adding, dependants, signals
+from quorate.cluster.state_machine.workflows.records import KeptChildren
+from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     later_signals,
-    retries,
     step_losses,
     step_retries,
     steps,
 )
-from quorate.cluster.state_machine.workflows import adding, dependants, signals
-from quorate.cluster.state_machine.workflows.records import KeptChildren
 
 # Keys and ids.
 

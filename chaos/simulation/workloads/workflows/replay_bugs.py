@@ -15,17 +15,17 @@ from quorate.chaos.simulation.bugs.patching import replace
 from quorate.chaos.simulation.workloads.workflows import bugs as workflows
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records import tasks as task_records
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
+from quorate.cluster.state_machine.tasks import cancellation
+from quorate.cluster.state_machine.tasks.commands import Fail
+from quorate.cluster.state_machine.workflows import adding, endings
+from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
+from quorate.cluster.state_machine.workflows.steps import (
     step_attempts,
     step_failures,
     step_output,
     step_retries,
     steps,
 )
-from quorate.cluster.state_machine.tasks.commands import Fail
-from quorate.cluster.state_machine.workflows import adding, endings
-from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
 
 PROFILE = "sagas"
 

@@ -11,16 +11,15 @@ from quorate.chaos.simulation.workloads.workflows import bugs as workflows
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records.steps import NO_STAKE
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
-    leases,
+from quorate.cluster.state_machine.tasks import cancellation, leases
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows import adding, resuming, runs
+from quorate.cluster.state_machine.workflows.steps import (
     step_losses,
     step_output,
     step_retries,
     steps,
 )
-from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.workflows import adding, resuming, runs
 
 PROFILE = "trees"
 

@@ -8,10 +8,10 @@ from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.tasks import step_failures, steps
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Release
 from quorate.cluster.state_machine.workflows import adding
 from quorate.cluster.state_machine.workflows.commands import NewStep
+from quorate.cluster.state_machine.workflows.steps import step_failures, steps
 from tests.cluster.state_machine.test_new_cluster import restored
 from tests.cluster.state_machine.workflows.conftest import LEASE_MS, failed, saved, sleep
 from tests.cluster.state_machine.workflows.functions import (

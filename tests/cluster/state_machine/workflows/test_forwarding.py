@@ -10,8 +10,8 @@ from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputCursor
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, Release, Retry
-from quorate.cluster.state_machine.tasks.forwarding import COPIES_MAX
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps.forwarding import COPIES_MAX
 from tests.cluster.state_machine.output.test_output import THIRD
 from tests.cluster.state_machine.workflows.conftest import deletes_unfinished, new, saved
 from tests.steps import counting_steps

@@ -17,10 +17,10 @@ from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.output.commands import Emit
 from quorate.cluster.state_machine.output.queries import GetOutput
 from quorate.cluster.state_machine.scheduling.commands import Leave
-from quorate.cluster.state_machine.tasks import dependencies
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry, Submit
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from quorate.cluster.state_machine.workflows.steps import dependencies
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.workflows.conftest import (

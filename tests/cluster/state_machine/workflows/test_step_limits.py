@@ -8,7 +8,7 @@ from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
 from quorate.cluster.state_machine.problems.queries import CountTroubles
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel, Wake
-from quorate.cluster.state_machine.tasks.step_limits import ADVANCE_MS, LATE_MS, REVIEW_MS
+from quorate.cluster.state_machine.workflows.steps.step_limits import ADVANCE_MS, LATE_MS, REVIEW_MS
 from tests.cluster.state_machine.workflows.conftest import (
     DAY_MS,
     LEASE_MS,

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from quorate.cluster.state_machine.operations import ancestors
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.workflows import resuming
+from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     erased_children,
     reopening,
@@ -15,7 +16,6 @@ from quorate.cluster.state_machine.tasks import (
     step_retries,
     steps,
 )
-from quorate.cluster.state_machine.workflows import resuming
 from quorate.worker import handler
 from quorate.worker.steps import versions
 from quorate.worker.steps.core import replay

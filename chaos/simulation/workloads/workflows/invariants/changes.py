@@ -35,12 +35,12 @@ from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDR
 from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.tasks import step_space
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 from quorate.cluster.state_machine.tasks.last_attempts import sole_tail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from quorate.cluster.state_machine.workflows.records import KeptChildren
+from quorate.cluster.state_machine.workflows.steps import step_space
 
 _NO_RUN = TaskRun()
 _READERS_MAX = 10

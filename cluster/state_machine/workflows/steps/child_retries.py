@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.steps import ABANDONED, ERASED, NO_FATE, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, key_of, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import compensations, family, step_losses
+from quorate.cluster.state_machine.workflows.steps import compensations, family, step_losses
 
 _NO_STEPS: Final = Steps(0)
 

@@ -21,9 +21,10 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import last_attempts, step_limits, steps, transitions
+from quorate.cluster.state_machine.tasks import last_attempts, transitions
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import step_limits, steps
 
 SHUNNING_MS: Final = 1_000  # How often a function looks whether its task has left the worker.
 

@@ -23,7 +23,7 @@ from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.parts import Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import family, step_space
+from quorate.cluster.state_machine.workflows.steps import family, step_space
 
 MEMORY: Final = "memory_bytes_max"
 DISK: Final = "disk_bytes_max"

@@ -18,8 +18,9 @@ from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import forwarding, transitions
+from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import forwarding
 
 
 def current(run: TaskRun) -> Stream | None:

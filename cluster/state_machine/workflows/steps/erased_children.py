@@ -20,7 +20,8 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import family, restoring, step_retries, steps
+from quorate.cluster.state_machine.tasks import restoring
+from quorate.cluster.state_machine.workflows.steps import family, step_retries, steps
 
 
 def note(state: State, lineage: list[Task], stake: int = ERASED) -> None:

@@ -7,7 +7,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import steps
+from quorate.cluster.state_machine.workflows.steps import steps
 
 
 def keep(state: State, task: Task, texts: tuple[str, ...]) -> None:

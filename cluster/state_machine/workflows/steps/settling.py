@@ -39,16 +39,15 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.tasks import outcomes, transitions
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps import (
     compensations,
-    outcomes,
     step_losses,
     step_retries,
     steps,
-    transitions,
     warning_texts,
 )
-from quorate.cluster.state_machine.tasks.commands import Retry
 
 _COMPLETED: Final = StepStatus.COMPLETED
 # How a placeholder begins, in JSON and in MessagePack: see `conversion/step_results.py`.

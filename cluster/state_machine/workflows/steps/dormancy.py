@@ -18,15 +18,9 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, ends_cancelled, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
-    dependencies,
-    family,
-    step_retries,
-    steps,
-    transitions,
-)
+from quorate.cluster.state_machine.tasks import cancellation, transitions
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import dependencies, family, step_retries, steps
 
 
 def is_dormant(task: Task) -> bool:

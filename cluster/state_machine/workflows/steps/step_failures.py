@@ -14,8 +14,9 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import step_attempts, step_space, steps, transitions
+from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.tasks.commands import Fail
+from quorate.cluster.state_machine.workflows.steps import step_attempts, step_space, steps
 
 
 def failing_step(run: TaskRun, name: str) -> Step | None:

@@ -25,7 +25,12 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import headroom, signal_reads, step_limits, step_output
+from quorate.cluster.state_machine.workflows.steps import (
+    headroom,
+    signal_reads,
+    step_limits,
+    step_output,
+)
 
 PAGE_BYTES_MAX: Final = 1 << 20  # A larger step gets a page of its own.
 LEASE_STEPS_MAX: Final = 100  # Few, because one command can grant a thousand leases.

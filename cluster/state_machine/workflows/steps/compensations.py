@@ -33,8 +33,8 @@ from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.records.error_groups import step_label
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.tasks import step_losses
-from quorate.cluster.state_machine.tasks.step_losses import undoes
+from quorate.cluster.state_machine.workflows.steps import step_losses
+from quorate.cluster.state_machine.workflows.steps.step_losses import undoes
 
 GROUP_CHARACTERS: Final = 8
 _TIMEOUTS: Final = (TIMER_PREFIX, TIMEOUT_PREFIX)

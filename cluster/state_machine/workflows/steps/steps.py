@@ -27,8 +27,9 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, waits_for_space
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import step_limits, transitions, urgency
+from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import step_limits, urgency
 
 STEPS_A_UNIT: Final = 10  # Changing one task takes about as long as changing this many steps.
 SUPERSEDED_MAX: Final = 1_000  # `compact` tolerates this many outdated items in `Steps.changes`.

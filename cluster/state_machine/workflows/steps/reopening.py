@@ -14,15 +14,8 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import DETACHED, RETRIED, Resumable, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
-    leases,
-    step_output,
-    step_retries,
-    steps,
-    transitions,
-    waking,
-)
+from quorate.cluster.state_machine.tasks import cancellation, leases, transitions
+from quorate.cluster.state_machine.workflows.steps import step_output, step_retries, steps, waking
 
 _WHY: Final = "a child is retried"
 

@@ -16,8 +16,9 @@ from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import leases, steps, urgency
+from quorate.cluster.state_machine.tasks import leases
 from quorate.cluster.state_machine.tasks.commands import Accepted, Wake
+from quorate.cluster.state_machine.workflows.steps import steps, urgency
 
 
 @handles(Wake, code=70, since=WAKING_FROM, traffic=UPKEEP, scope=of_task, describe=all_fields)

@@ -60,15 +60,15 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
+from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
+from quorate.cluster.state_machine.workflows.steps import (
     family,
     step_losses,
     step_output,
     steps,
-    transitions,
     warning_texts,
 )
-from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 
 _DISCARDED_NAMES_MAX: Final = 2 * STEPS_MAX
 # In a workflow without a patch, `_on_a_path` picks at most this many steps for a trace.

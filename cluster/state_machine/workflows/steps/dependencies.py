@@ -32,13 +32,7 @@ from quorate.cluster.state_machine.records import disk_use, sizes
 from quorate.cluster.state_machine.records.steps import Step, StepOutcome, outcome_size
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import (
-    cancellation,
-    headroom,
-    step_space,
-    steps,
-    transitions,
-)
+from quorate.cluster.state_machine.tasks import cancellation, transitions
 from quorate.cluster.state_machine.workflows.records import (
     NOTES_DEPENDANT,
     Ending,
@@ -46,6 +40,7 @@ from quorate.cluster.state_machine.workflows.records import (
     Release,
     Workflows,
 )
+from quorate.cluster.state_machine.workflows.steps import headroom, step_space, steps
 
 DELETED: Final = "deleted"
 ERROR_CHARACTERS_MAX: Final = 4_096  # Of the copy. The task itself keeps its whole error.

@@ -22,7 +22,8 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import step_output, steps, transitions
+from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.workflows.steps import step_output, steps
 
 DISCARDED: Final = ""  # In `Steps.signal_ids`, this stands for the step of a discarded signal.
 
