@@ -23,9 +23,9 @@ from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.read_only.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
-from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 BATCH_TASKS = 500

@@ -47,9 +47,10 @@ LAYERS = {
     "a task's life": ("flow_control", "holding_back", "tasks", "scheduling"),
     "submissions": ("type_options", "idempotency", "unique", "debounce", "submitting"),
     "features": (
-        "events_part", "event_queries", "operations", "searches", "schedules", "archiving",
+        "events_part", "operations", "schedules", "archiving",
         NEW_FEATURES, "messages", "audit", "erasing", "resubmitting",
     ),
+    "queries": ("read_only",),
     "the machine": (
         "all_parts", "timers", "versions", "general_commands", "handlers", "hashing", "machine",
         "snapshot", "invariants", "new_cluster",

@@ -13,9 +13,9 @@ from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 ROUND_NS = 50_000_000

@@ -29,8 +29,8 @@ from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
-from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,
@@ -40,6 +40,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Retry,
     Submit,
 )
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.cluster.state_machine.workflows.commands import Signal
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 

@@ -19,15 +19,15 @@ from quorate.base.errors import EventsLost
 from quorate.base.values.events import Event, Position
 from quorate.cluster.replication.recent_events import History
 from quorate.cluster.settings import KEPT_EVENTS
-from quorate.cluster.state_machine.event_queries import (
+from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.operations.records import Operations
+from quorate.cluster.state_machine.read_only.event_queries import (
     Events,
     EventsAfter,
     EventsGone,
     GetEventSpan,
     as_kept,
 )
-from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.operations.records import Operations
 
 
 class From(Enum):

@@ -1,7 +1,8 @@
 """What all queries have in common.
 
-Each query is a frozen dataclass, whose type parameter is the type of its result. A feature keeps
-its queries in its folder, and registers them with a decorator on their handlers (`registry.py`).
+Each query is a frozen dataclass, whose type parameter is the type of its result. A decorator on its
+handler registers it (`registry.py`). A feature keeps the queries for its own records in its folder.
+Those that look across features are in `read_only/`.
 
 Queries never change the state. Results are frozen copies. A query for a list examines a limited
 number of records and returns a cursor for the next page.

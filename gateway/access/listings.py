@@ -13,9 +13,9 @@ from dataclasses import replace
 from typing import Any
 
 from quorate.cluster.results import Consistency, QueryResult
-from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
 from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers
 from quorate.cluster.state_machine.tasks.queries import Counts
 from quorate.gateway.schema.queries import LIST_LIMIT_MAX, STALE, Reading

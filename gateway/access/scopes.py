@@ -41,8 +41,8 @@ from quorate.cluster.state_machine.scope import (
     UsesTasks,
     UsesWorker,
 )
-from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.cluster.state_machine.type_options.records import (
     META_LEFT_OUT,
     NOTIFY_LEFT_OUT,

@@ -6,7 +6,7 @@ export const mayRunAlone = (refusal) => refusal.endsWith(" --alone");
 /** Whether an `error` says that a step has other inputs. `matching/matching.py` writes that. */
 export const hasChangedInputs = (error) => /`quorate resume ID --accept /.test(error ?? "");
 
-/** A task's `waiting_detail` without its subject. `searches/waiting.py` writes it. */
+/** A task's `waiting_detail` without its subject. `read_only/searches/waiting.py` writes it. */
 export const withoutSubject = (detail) => detail.replace("the task ", "");
 
 /** The pieces of a `waiting_detail`. Every second one is the id of a task. */

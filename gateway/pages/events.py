@@ -21,8 +21,8 @@ from quorate.base.values.constants import EVENT_KINDS
 from quorate.base.values.events import Event, Position
 from quorate.cluster.replication.event_stream import From, Watch
 from quorate.cluster.state_machine import event_dates
-from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
 from quorate.gateway.access.callers import Caller
 from quorate.gateway.access.permits import current_caller, unchanged, while_allowed
 from quorate.gateway.access.redaction import hides_content, readable_queues, redactor

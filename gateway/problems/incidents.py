@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections import Counter
 
-from quorate.cluster.state_machine.problems.census import Tally
-from quorate.cluster.state_machine.problems.retrying import Group, Retrying
+from quorate.cluster.state_machine.read_only.problems.census import Tally
+from quorate.cluster.state_machine.read_only.problems.retrying import Group, Retrying
+from quorate.cluster.state_machine.read_only.searches.causes import Share
 from quorate.cluster.state_machine.records.error_groups import Cause, cause_of, innermost
-from quorate.cluster.state_machine.searches.causes import Share
 from quorate.protocol import types
 from quorate.protocol.wire import timestamps
 

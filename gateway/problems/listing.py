@@ -9,17 +9,22 @@ from typing import Any, NamedTuple, cast
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from quorate.cluster.state_machine.problems.census import Problems, Subject, Tally
-from quorate.cluster.state_machine.problems.endless import REPEATING_TASKS, Skips
-from quorate.cluster.state_machine.problems.limited_steps import StepBacklog
-from quorate.cluster.state_machine.problems.progress import Backlog, LongRuns, SlowRuns, Stall
-from quorate.cluster.state_machine.problems.stuck import HeldKeys, Unserved
-from quorate.cluster.state_machine.problems.troubled_workers import Blocked
-from quorate.cluster.state_machine.problems.unread_signals import Unread
+from quorate.cluster.state_machine.read_only.problems.census import Problems, Subject, Tally
+from quorate.cluster.state_machine.read_only.problems.endless import REPEATING_TASKS, Skips
+from quorate.cluster.state_machine.read_only.problems.limited_steps import StepBacklog
+from quorate.cluster.state_machine.read_only.problems.progress import (
+    Backlog,
+    LongRuns,
+    SlowRuns,
+    Stall,
+)
+from quorate.cluster.state_machine.read_only.problems.stuck import HeldKeys, Unserved
+from quorate.cluster.state_machine.read_only.problems.troubled_workers import Blocked
+from quorate.cluster.state_machine.read_only.problems.unread_signals import Unread
+from quorate.cluster.state_machine.read_only.symptoms import Symptoms
 from quorate.cluster.state_machine.records.durations import OTHER
 from quorate.cluster.state_machine.records.error_patterns import first_line, shortened
 from quorate.cluster.state_machine.statistics.lapses import SKIPPED
-from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.gateway import time_slices
 from quorate.gateway.problems import wording
 from quorate.gateway.problems.incidents import Incident, Incidents

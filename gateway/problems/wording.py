@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from quorate.cluster.state_machine.problems.endless import Skips
-from quorate.cluster.state_machine.problems.history import TREND_MINUTES, Flow
-from quorate.cluster.state_machine.problems.progress import (
+from quorate.cluster.state_machine.read_only.problems.endless import Skips
+from quorate.cluster.state_machine.read_only.problems.history import TREND_MINUTES, Flow
+from quorate.cluster.state_machine.read_only.problems.progress import (
     KEY,
     SLOTS,
     Backlog,
@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.problems.progress import (
     SlowRuns,
     Stall,
 )
-from quorate.cluster.state_machine.problems.troubled_workers import Blocked
+from quorate.cluster.state_machine.read_only.problems.troubled_workers import Blocked
 from quorate.gateway.problems.kinds import format_summary
 from quorate.protocol import types
 from quorate.runtime.wording import format_ms, format_number

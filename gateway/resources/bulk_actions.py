@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import CountTasks
+from quorate.cluster.state_machine.read_only.searches.reach import CountReach
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.searches.queries import CountTasks
-from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.gateway.access.roles import OPERATE
 from quorate.gateway.resources.operations import OVER, start_operation
 from quorate.gateway.resources.previews import deletable_queues, preview

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from quorate.cluster.state_machine.read_only.searches.queries import ListDead
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import ListDead
 from quorate.cluster.state_machine.tasks.commands import RemoveDead
 from quorate.gateway import time_slices
 from quorate.gateway.access.roles import MONITOR, OPERATE

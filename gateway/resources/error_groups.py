@@ -16,10 +16,10 @@ from itertools import chain, pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
-from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses, Share
 from quorate.cluster.state_machine.records.error_patterns import shortened
-from quorate.cluster.state_machine.searches.causes import ListCauses, Share
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.redaction import readable_queues

@@ -23,9 +23,9 @@ from quorate.cluster.state_machine.output.queries import (
     OutputCursor,
     OutputPage,
 )
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.records.sources import Source
 from quorate.cluster.state_machine.records.streams import size_of
-from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.gateway.access.roles import READ, SUBMIT, WORK
 from quorate.gateway.resources import polls
 from quorate.gateway.resources.attempts import LEASE_TOKEN

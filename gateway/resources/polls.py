@@ -9,7 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.searches.queries import GetStatus
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.gateway.access.scopes import unknown_task
 from quorate.gateway.schema import queries
 from quorate.gateway.schema.queries import WAIT_SECONDS_MAX, Reading

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from quorate.base.errors import QuorateError
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.searches.reach import CountReach, Figure
+from quorate.cluster.state_machine.read_only.searches.reach import CountReach, Figure
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, RemoveDead
 from quorate.gateway.access.permits import acting_as, caller_queues, renewed_caller
 from quorate.gateway.access.roles import OPERATE, READ, SUBMIT

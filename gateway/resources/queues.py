@@ -16,6 +16,10 @@ from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.owners.disowning import Kind
+from quorate.cluster.state_machine.read_only.wanted_slots import (
+    CountMissingSlots,
+    CountWantedSlots,
+)
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import (
@@ -25,10 +29,6 @@ from quorate.cluster.state_machine.scheduling.queries import (
     ListLiveQueues,
     ListQueues,
     QueueView,
-)
-from quorate.cluster.state_machine.scheduling.wanted_slots import (
-    CountMissingSlots,
-    CountWantedSlots,
 )
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway import time_slices

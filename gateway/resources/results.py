@@ -9,7 +9,7 @@ from quorate.base.values.constants import PAYLOAD_BYTES_MAX
 from quorate.base.values.payloads import unset_of
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.gateway.access.roles import READ, SUBMIT
 from quorate.gateway.routing.calls import Call
 from quorate.gateway.routing.resource import OWN_QUEUES, Resource, fields_of

@@ -13,7 +13,7 @@ from quorate.base.values.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
-from quorate.cluster.state_machine.searches.resume_preview import (
+from quorate.cluster.state_machine.read_only.searches.resume_preview import (
     NAMES_MAX,
     Candidate,
     ListRelatives,

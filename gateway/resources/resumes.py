@@ -12,8 +12,8 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.cluster.state_machine.tasks.retries import RETRYABLE
 from quorate.cluster.state_machine.workflows.queries import GetLaterSignals
 from quorate.cluster.state_machine.workflows.steps.compensations import GROUP_CHARACTERS

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from quorate.cluster.results import Consistency, QueryResult
-from quorate.cluster.state_machine.problems.queries import CountTroubles, CountWaiting
-from quorate.cluster.state_machine.problems.remaining import CountRemaining
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.read_only.problems.queries import CountTroubles, CountWaiting
+from quorate.cluster.state_machine.read_only.problems.remaining import CountRemaining
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.schema.queries import Reading
 from quorate.gateway.server.service import Service

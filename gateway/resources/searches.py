@@ -13,9 +13,9 @@ from dataclasses import replace
 from typing import TypeVar, get_args
 
 from quorate.cluster.results import Consistency, QueryResult
-from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.searches.queries import (
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
+from quorate.cluster.state_machine.read_only.searches.queries import (
     DeadPage,
     GetSearched,
     ListTasks,

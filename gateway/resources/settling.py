@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from quorate.base.values.step_values import SETTLED_MAX
-from quorate.cluster.state_machine.searches.resume_preview import Settled
+from quorate.cluster.state_machine.read_only.searches.resume_preview import Settled
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import has_envelope

@@ -8,13 +8,13 @@ from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import CounterMetricFamily, Metric
 
+from quorate.cluster.state_machine.read_only.symptoms import GetSymptoms, recent_dead_letters
 from quorate.cluster.state_machine.statistics.queries import (
     GetStatistics,
     ListRefusedStarts,
     TableView,
 )
 from quorate.cluster.state_machine.statistics.records import RANGES_MS
-from quorate.cluster.state_machine.statistics.symptoms import GetSymptoms, recent_dead_letters
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.task_filters import QUEUE, TENANT, TYPE

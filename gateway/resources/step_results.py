@@ -10,7 +10,7 @@ from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.searches.queries import GetStatus
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.cluster.state_machine.workflows.queries import GetNewestStep, NewestStep
 from quorate.gateway.access.roles import READ, SUBMIT
 from quorate.gateway.access.scopes import unknown_task

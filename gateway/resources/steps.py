@@ -17,7 +17,7 @@ from quorate.base.values.step_values import (
     StepPage,
 )
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Signal, Suspend
 from quorate.cluster.state_machine.workflows.queries import GetSteps

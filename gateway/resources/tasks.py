@@ -19,10 +19,15 @@ from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.debounce.part import GetMerged
 from quorate.cluster.state_machine.idempotency.records import KEYS_MAX, Keys
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.records.sizes import KEY_BYTES
-from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Accepted, Cancel, DeleteTask, RunNow
-from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline, TaskTimeline
+from quorate.cluster.state_machine.tasks.queries import (
+    GetCounts,
+    GetStatus,
+    GetTimeline,
+    TaskTimeline,
+)
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.access.roles import MONITOR, OPERATE, SUBMIT, Role
 from quorate.gateway.access.scopes import unknown_task

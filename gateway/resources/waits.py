@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quorate.cluster.results import Consistency
-from quorate.cluster.state_machine.searches.waits import ListWaits, WaitGroup, add
+from quorate.cluster.state_machine.read_only.searches.waits import ListWaits, WaitGroup, add
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.redaction import has_several_grants, readable_queues
 from quorate.gateway.access.roles import MONITOR

@@ -13,17 +13,21 @@ from typing import TypeVar
 from prometheus_client.core import Metric
 
 from quorate.base.errors import QuorateError
-from quorate.cluster.state_machine.event_queries import GetEventSpan
-from quorate.cluster.state_machine.problems.census import Census, Tally
-from quorate.cluster.state_machine.problems.queries import CountTroubles, CountWaiting, Waits
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.statistics.symptoms import (
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
+from quorate.cluster.state_machine.read_only.problems.census import Census, Tally
+from quorate.cluster.state_machine.read_only.problems.queries import (
+    CountTroubles,
+    CountWaiting,
+    Waits,
+)
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.symptoms import (
     DEAD_LETTERS,
     FAILED_CHILDREN,
     GetSymptoms,
 )
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import renewed_caller
 from quorate.gateway.access.roles import MONITOR

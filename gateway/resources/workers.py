@@ -11,7 +11,7 @@ from quorate.base.values.constants import (
     WORKER_TYPES_MAX,
 )
 from quorate.base.values.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
-from quorate.cluster.state_machine.problems.remaining import CountRemaining, Remaining
+from quorate.cluster.state_machine.read_only.problems.remaining import CountRemaining, Remaining
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

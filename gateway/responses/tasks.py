@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 import msgspec
 
 from quorate.base.values.new_task import NO_EXTRAS, NewTask
-from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.cluster.state_machine.read_only.searches.queries import TaskView
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, stored_bytes

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.audit.recording import Announce, Audited, Sub
 from quorate.cluster.state_machine.audit.trail import Trail
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput
 from quorate.cluster.state_machine.queries import Query
-from quorate.cluster.state_machine.searches.queries import GetTask, ListDead, ListTasks
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.uploads.queries import GetChunk
 from quorate.cluster.state_machine.workflows.queries import GetNewestStep, GetSteps
 from quorate.gateway.schema.problems import Problem

@@ -21,15 +21,15 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.audit.recording import Announce
 from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
-from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.messages.sending import Send
 from quorate.cluster.state_machine.owners.disowning import is_of_worker
-from quorate.cluster.state_machine.problems.observations import Observations
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
+from quorate.cluster.state_machine.read_only.problems.observations import Observations
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
-from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Submit, SubmitEach
 from quorate.cluster.state_machine.tasks.required_encryption import EncryptionRules
 from quorate.cluster.state_machine.workflows.commands import AddSteps

@@ -8,13 +8,13 @@ from typing import Literal
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from quorate.cluster.state_machine.records.durations import OTHER
-from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED, Group
-from quorate.cluster.state_machine.statistics.symptoms import (
+from quorate.cluster.state_machine.read_only.symptoms import (
     DEAD_LETTERS,
     FAILED_CHILDREN,
     Symptoms,
 )
+from quorate.cluster.state_machine.records.durations import OTHER
+from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED, Group
 from quorate.protocol import types
 
 RECENT_MS = 540_000  # With the minute that has begun, these are up to ten minutes.

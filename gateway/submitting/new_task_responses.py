@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.bodies import BodiesMissing
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.searches.queries import GetTask, TaskView, likeness
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView, likeness
 from quorate.gateway.access.permits import current_caller
 from quorate.gateway.responses.tasks import serialize_like, serialize_task
 from quorate.protocol import types

@@ -12,7 +12,7 @@ from quorate.base.values.new_task import NewTask
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.debounce.part import GetMerged
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted, SubmittedTask
 from quorate.gateway.access.roles import SUBMIT
 from quorate.gateway.responses.tasks import GONE, serialize_task

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from quorate.base.errors import QuorateError
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import PROCESSING, Lease, WorkerStatus
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import (
     GetWorker,
@@ -23,7 +24,6 @@ from quorate.cluster.state_machine.scheduling.queries import (
     ListWorkers,
     WorkerLeases,
 )
-from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.gateway.delivery.lease_reads import read_leases
 from quorate.gateway.delivery.notifier import Notifier, Wakeup

@@ -15,8 +15,9 @@ from quorate.base.values.new_task import LEFT_OUT_BITS, NewTask, Policy
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.model import Lease
-from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, TaskView
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.gateway.delivery.notifier import Notifier, Wakeup
 from quorate.node.config import Address as Place
 from quorate.node.config import parse_address

@@ -18,8 +18,8 @@ from quorate.client.errors import TaskFailed
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FAILED, RETRYING
+from quorate.cluster.state_machine.read_only.searches.queries import task_view
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.searches.queries import task_view
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.conversion.encryption.envelopes import opened
 from quorate.gateway.responses.tasks import serialize_task

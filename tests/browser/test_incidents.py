@@ -5,7 +5,7 @@ import os
 import pytest
 from playwright.sync_api import expect
 
-from quorate.cluster.state_machine.searches import queries
+from quorate.cluster.state_machine.read_only.searches import queries
 from quorate.gateway.resources import searches
 from tests.browser.test_dashboard import PAGES
 from tests.browser.visits import take_picture

@@ -20,6 +20,7 @@ from quorate.chaos.lab.history import Row, Type
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Heartbeat,
@@ -27,7 +28,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     Offer,
     Register,
 )
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,

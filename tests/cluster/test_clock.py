@@ -14,7 +14,7 @@ from quorate.base.values.new_task import NewTask
 from quorate.cluster.host import RealHost
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 from tests.waiting import wait_until

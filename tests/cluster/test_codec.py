@@ -71,6 +71,7 @@ from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.in_force import Declare, ReportUnapplied
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -104,7 +105,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
     SuspendNode,
 )
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.store.commands import ClearBucket, DeleteKey, PutKey
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,

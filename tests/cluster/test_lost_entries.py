@@ -9,7 +9,7 @@ from quorate.cluster.raft.disk_copies import SKIPPED_TERMS
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import a_task
 from tests.waiting import wait_until

@@ -29,7 +29,7 @@ from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.idempotency.records import Keys
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submitted
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import MakeCluster, a_task

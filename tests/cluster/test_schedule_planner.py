@@ -11,6 +11,7 @@ from quorate.base.values.timing import Timing
 from quorate.cluster.replica import Replica
 from quorate.cluster.replication.schedule_planner import MOMENTS_MAX, _plan
 from quorate.cluster.state_machine.commands import Refused, Tick
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import (
     GetSchedule,
@@ -24,7 +25,6 @@ from quorate.cluster.state_machine.schedules.records import (
     Overlap,
     Schedules,
 )
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.conftest import MakeCluster
 
 PATIENCE_SECONDS = 20.0

@@ -20,8 +20,8 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.replication.event_stream import From
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import compaction, receiver
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 from tests.waiting import wait_until

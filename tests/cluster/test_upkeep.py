@@ -14,8 +14,8 @@ from quorate.base.values.rule_versions import NEWEST_VERSION, OLDEST_SERVED_VERS
 from quorate.cluster.replica import Replica
 from quorate.cluster.snapshots.file import index_of
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
-from quorate.cluster.state_machine.searches.queries import GetTask
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 from tests.waiting import wait_until
 

@@ -18,8 +18,8 @@ from collections.abc import AsyncIterator
 from quorate.base.values.new_task import NewTask
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.state_machine.archive.records import Archive
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit
 from tests.crash.nodes import Gone, Nodes, Object
 

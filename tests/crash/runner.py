@@ -26,7 +26,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.logs import configure_logging
 from quorate.runtime.child_process import hold_on_to_parent

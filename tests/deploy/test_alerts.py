@@ -26,8 +26,8 @@ from quorate.cluster import host
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettings
 from quorate.cluster.state_machine.commands import Tick
-from quorate.cluster.state_machine.problems import endless
-from quorate.cluster.state_machine.scheduling.wanted_slots import CountMissingSlots
+from quorate.cluster.state_machine.read_only.problems import endless
+from quorate.cluster.state_machine.read_only.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of

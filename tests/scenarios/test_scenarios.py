@@ -20,12 +20,13 @@ from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.event_history import Entry
-from quorate.cluster.state_machine.event_queries import EventsAfter, EventsGone
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
+from quorate.cluster.state_machine.read_only.event_queries import EventsAfter, EventsGone
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, ListDead
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,
@@ -39,7 +40,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SuspendNode,
 )
 from quorate.cluster.state_machine.scheduling.queries import GetQueue
-from quorate.cluster.state_machine.searches.queries import GetTask, ListDead
 from quorate.cluster.state_machine.snapshot.reader import Loader
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import (

@@ -13,8 +13,8 @@ from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Tick
 from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Submit
 from quorate.cluster.transport.wire import FRAME_BYTES_MAX
 from tests.cluster.bodies.test_store import backup_of

@@ -34,8 +34,8 @@ from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.read_only.searches.queries import DeadPage, GetTask, TaskPage
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.searches.queries import DeadPage, GetTask, TaskPage
 from quorate.cluster.state_machine.tasks.commands import Complete, CompleteBatch, Fail, Submit
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 

@@ -12,11 +12,11 @@ from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.read_only.searches.queries import ListDead, ListTasks
+from quorate.cluster.state_machine.read_only.searches.resume_preview import ListResumable
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import Drain, PauseQueue, ResumeQueue
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
-from quorate.cluster.state_machine.searches.queries import ListDead, ListTasks
-from quorate.cluster.state_machine.searches.resume_preview import ListResumable
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, RemoveDead, Retry
 
 ACTIONS = (OperationKind.RESUME, OperationKind.CANCEL, OperationKind.DELETE)

@@ -25,7 +25,7 @@ from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.chaos.simulation.workloads.archive.invariants import ArchivePromises
 from quorate.chaos.simulation.workloads.output.invariants import judge_output
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.searches.queries import TaskPage
+from quorate.cluster.state_machine.read_only.searches.queries import TaskPage
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail
 
 

@@ -241,7 +241,7 @@ def _add(archive: Archive, section: int, task: Task, size: int) -> int:
 def _is_misplaced(state: State, section: int, task: Task) -> bool:
     """Whether a task has become kept since it was staged, or is no longer kept.
 
-    The section `KEPT` is not evicted, and `statistics/symptoms.py` counts its failed children.
+    The section `KEPT` is not evicted, and `read_only/symptoms.py` counts its failed children.
     """
     if state.protected.is_on:
         return (section == KEPT) != (task.run is not None and task.run.is_kept)

@@ -1,7 +1,7 @@
 """Decides what a bulk resume does with each task that matches its filter. It changes nothing.
 
-The operation (`archived_tasks.py`) and its preview (`searches/resume_preview.py`) share these
-rules. A resume is *plain* if it names no step to start from.
+The operation (`archived_tasks.py`) and its preview (`read_only/searches/resume_preview.py`) share
+these rules. A resume is *plain* if it names no step to start from.
 """
 
 from __future__ import annotations

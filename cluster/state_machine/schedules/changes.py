@@ -38,10 +38,10 @@ from quorate.cluster.state_machine.schedules.sizes import (
     schedule_bytes,
 )
 from quorate.cluster.state_machine.scope import AddsTasksLater, ChoosesName, Scope, UsesRecord
-from quorate.cluster.state_machine.searches.queries import GetStatus
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import retries
 from quorate.cluster.state_machine.tasks.commands import Retry, SubmittedTask
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 
 SCHEDULES_MAX = 100_000
 

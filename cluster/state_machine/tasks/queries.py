@@ -1,4 +1,4 @@
-"""Queries about the counts, durations and transitions of tasks, and their results."""
+"""Queries about the status, counts, durations and transitions of tasks, and their results."""
 
 from __future__ import annotations
 
@@ -17,7 +17,12 @@ from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.records.durations import DurationsRow
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
-from quorate.cluster.state_machine.scope import Hides, all_queues, no_queue, of_task
+from quorate.cluster.state_machine.scope import (
+    Hides,
+    all_queues,
+    no_queue,
+    of_task,
+)
 from quorate.cluster.state_machine.state import State
 
 
@@ -131,3 +136,28 @@ def first_status(task: Task) -> TaskStatus:
     if task.extras is not None and task.extras.depends_on:
         return TaskStatus.BLOCKED
     return TaskStatus.SCHEDULED if calendar.was_early(task) else TaskStatus.PENDING
+
+
+class StatusView(NamedTuple):
+    """The queue and the status of a task."""
+
+    queue: str
+    status: TaskStatus
+    is_child: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class GetStatus(Query[StatusView | None]):
+    """Like `GetTask`, for callers that need no data or result."""
+
+    task_id: str
+    skips_archive: bool = False  # If true, it never raises `BodiesMissing`.
+
+
+@answers(GetStatus, scope=no_queue, hides=Hides.RESULT)
+def get_status(state: State, query: GetStatus) -> StatusView | None:
+    """The task's queue and status, if it exists."""
+    task = state.task(query.task_id)
+    if task is None and not query.skips_archive:
+        task = lookups.read_task(state, query.task_id)
+    return None if task is None else StatusView(task.spec.queue, task.status, task.spec.is_child)

@@ -247,7 +247,7 @@ UNSEEN_ENDS_FROM: Final = 7
 KEPT_KEYS_FROM: Final = 7
 
 # Lapses are counted, and the archive's summaries tell which failed children are kept
-# (`statistics/symptoms.py`).
+# (`read_only/symptoms.py`).
 SYMPTOMS_FROM: Final = 8
 
 # Actions take the filters `arguments` and `skips_children`, and an error's group and code. One

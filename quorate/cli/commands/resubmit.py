@@ -59,11 +59,11 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, FINAL, PROCESSING
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK
 from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once
 from quorate.cluster.state_machine.uploads.queries import read_whole

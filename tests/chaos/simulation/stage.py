@@ -25,7 +25,7 @@ from quorate.cluster import codec
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.membership import Configuration
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.transport.connection import PeerConnection
 from quorate.cluster.transport.wire import Channel

@@ -10,7 +10,7 @@ import pytest
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.clock import CLOCK_REPLY_MS, TOLERANCE_MS
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from tests.chaos.simulation.stage import Stage
 
 HOUR_MS = 3_600_000

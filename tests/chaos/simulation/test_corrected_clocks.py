@@ -6,7 +6,7 @@ import pytest
 
 from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.chaos.simulation.stage import Stage
 

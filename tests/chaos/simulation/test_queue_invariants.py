@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.scheduling.commands import (
@@ -27,7 +28,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     ResumeQueue,
     SuspendNode,
 )
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import (
     Complete,
     DeleteTask,

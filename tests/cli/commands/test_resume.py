@@ -19,7 +19,7 @@ from quorate import (
     StepFailed,
     task,
 )
-from quorate.cluster.state_machine.searches import resume_preview
+from quorate.cluster.state_machine.read_only.searches import resume_preview
 from quorate.gateway.resources import resume_previews
 from tests.waiting import until
 

@@ -10,7 +10,7 @@ from quorate import Client, Worker, WorkerSettings, task
 from quorate.client.errors import TaskFailed, TaskUnknown
 from quorate.cluster.snapshots.restore import read_backup, restore
 from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.protocol.wire.ids import wall_ms
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.served_nodes import ServedNodes

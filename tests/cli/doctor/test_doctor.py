@@ -10,7 +10,7 @@ import trustme
 
 from quorate.base.errors import QuorateError
 from quorate.base.values.new_task import NewTask, Policy
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.cluster.transport.auth import TlsFiles
 from quorate.gateway.access import tls

@@ -24,7 +24,7 @@ from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.offline import Until, read_directory
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit, Submitted
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import a_task

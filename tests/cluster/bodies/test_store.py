@@ -12,7 +12,7 @@ from quorate.base.errors import BackupIncomplete, BodyUnavailable
 from quorate.base.values.new_task import NewTask, Policy
 from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.snapshots.restore import read_backup, restore
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.conftest import a_task
 from tests.cluster.test_lost_entries import until_upgraded

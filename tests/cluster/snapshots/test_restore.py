@@ -15,7 +15,7 @@ from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.snapshots import file
 from quorate.cluster.snapshots.restore import read_backup, restore
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from tests.cluster.conftest import Cluster, MakeCluster, a_task
 from tests.waiting import wait_until

@@ -13,9 +13,9 @@ from quorate.cluster.state_machine.commands import Command, RaiseVersion, Tick
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases, WorkerView
-from quorate.cluster.state_machine.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 
 

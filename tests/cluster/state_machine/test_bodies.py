@@ -26,12 +26,13 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import HeldLeases, WorkerLeases
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import GetStatus, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Release, Report
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.cluster.state_machine.replaying import outcome

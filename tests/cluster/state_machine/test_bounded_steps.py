@@ -9,12 +9,12 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import CountTasks, ListTasks
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.scheduling.queries import ListWorkers
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.forms import sources_only

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from quorate.base.values.events import EVENT_ERROR_MAX, Event, Position
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START, Ring
-from quorate.cluster.state_machine.event_queries import (
+from quorate.cluster.state_machine.read_only.event_queries import (
     Events,
     EventsAfter,
     EventsGone,

@@ -4,8 +4,8 @@ from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import TERMS_MAX, StateMachine
 from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Report, Submit
 
 TASK = NewTask.of("a", "t", b"", "json")

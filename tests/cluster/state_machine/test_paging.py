@@ -4,8 +4,8 @@ import pytest
 
 from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine import paging
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 

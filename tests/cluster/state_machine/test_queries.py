@@ -3,10 +3,10 @@
 import pytest
 
 from quorate.cluster.state_machine.model import TaskStatus
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import Drain, Leave
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, ListWorkers, WorkerLeases
-from quorate.cluster.state_machine.searches.queries import GetTask, ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 

@@ -10,8 +10,8 @@ import pytest
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Command, Noted, Tick
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.event_queries import GetEventSpan
 from quorate.cluster.state_machine.handlers import COMMANDS
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
 from quorate.cluster.state_machine.registry import UPKEEP, Registry, Traffic
 from quorate.cluster.state_machine.scope import Hides, all_queues
 

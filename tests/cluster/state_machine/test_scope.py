@@ -11,7 +11,9 @@ from quorate.cluster.state_machine.handlers import COMMANDS, QUERIES
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.problems.queries import CountWaiting
+from quorate.cluster.state_machine.read_only.problems.queries import CountWaiting
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import CountTasks, GetTask, ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting.keys import CopyKeys, SavedKey
 from quorate.cluster.state_machine.schedules.commands import (
@@ -33,10 +35,9 @@ from quorate.cluster.state_machine.scope import (
     UsesTasks,
     UsesWorker,
 )
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import CountTasks, GetStatus, GetTask, ListTasks
 from quorate.cluster.state_machine.store.commands import ClearBucket
 from quorate.cluster.state_machine.tasks.commands import Cancel, CompleteBatch, Submit
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 
 TASK = NewTask.of("a", "t", b"", "json")
 IN_SHOP = TaskFilter(queue="shop")

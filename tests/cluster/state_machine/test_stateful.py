@@ -33,6 +33,7 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
@@ -43,7 +44,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import ListQueues, ListWorkers, WorkerLeases
-from quorate.cluster.state_machine.searches.queries import GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,

@@ -11,10 +11,10 @@ import pytest
 from quorate.base.values.new_task import NewTask
 from quorate.client.connection import Connection, ReplyLost
 from quorate.client.credentials import Credentials
-from quorate.cluster.state_machine.event_queries import GetEventSpan
+from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.access.conftest import bearer

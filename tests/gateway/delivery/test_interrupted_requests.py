@@ -14,9 +14,9 @@ from quorate.base.values.new_task import NewTask, TypeOptions
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.client.connection import Connection
 from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetWorker
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.server.registering import registering
 from quorate.protocol.wire.ids import new_id

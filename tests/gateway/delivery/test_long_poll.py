@@ -12,9 +12,9 @@ from quorate.base.values.events import Event
 from quorate.base.values.new_task import NewTask
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.gateway.delivery.long_poll import PollRequest, Polls
 from quorate.gateway.delivery.notifier import Notifier

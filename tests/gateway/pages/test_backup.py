@@ -20,7 +20,7 @@ from quorate.client.errors import RequestRefused
 from quorate.cluster.snapshots.restore import read_backup
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.output.queries import GetOutput
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -11,8 +11,8 @@ import pytest
 from quorate.base.values.new_task import NewTask
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Submit
 from quorate.gateway.resources import searches
 from quorate.gateway.resources.searches import LIMIT_SMALL, read_page

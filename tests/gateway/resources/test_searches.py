@@ -14,8 +14,8 @@ import pytest_asyncio
 from quorate.client.blocking import BlockingClient
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
-from quorate.cluster.state_machine.searches import causes
-from quorate.cluster.state_machine.searches import queries as task_queries
+from quorate.cluster.state_machine.read_only.searches import causes
+from quorate.cluster.state_machine.read_only.searches import queries as task_queries
 from quorate.gateway.resources import search_steps, searches
 from quorate.protocol.wire.ids import new_id
 from tests.gateway.calls import call

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quorate.base.values.new_task import Extras, Policy, TaskSpec
 from quorate.cluster.state_machine.model import Lease, TaskStatus
-from quorate.cluster.state_machine.searches.queries import TaskView
+from quorate.cluster.state_machine.read_only.searches.queries import TaskView
 from quorate.gateway.delivery.leases import leases_fitting, serialize_lease
 from quorate.gateway.responses.tasks import serialize_task, tasks_fitting
 from quorate.gateway.schema.response_sizes import RESPONSE_BYTES_MAX

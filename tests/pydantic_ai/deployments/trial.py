@@ -16,7 +16,7 @@ from quorate.base.values.step_values import NEWEST_REPLAY
 from quorate.cli.checking.judging import judge_data, judge_steps
 from quorate.cli.checking.local_run import Program
 from quorate.cli.checking.saved_tasks import SavedTask
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.workflows.commands import Signal
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.gateway.submitting import submissions

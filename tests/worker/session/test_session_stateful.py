@@ -18,9 +18,9 @@ from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refuse
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, Lease, TaskStatus
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,

@@ -17,8 +17,13 @@ from quorate.cluster.state_machine.commands import Command
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import (
+    CountTasks,
+    GetTask,
+    ListDead,
+    ListTasks,
+)
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     DeleteTask,

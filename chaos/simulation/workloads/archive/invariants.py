@@ -17,14 +17,13 @@ from quorate.cluster.state_machine.commands import Command, Refusal, Refused
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import (
+from quorate.cluster.state_machine.read_only.searches.queries import (
     CountTasks,
-    GetStatus,
     GetTask,
     ListDead,
     ListTasks,
 )
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     DeleteTask,
@@ -32,6 +31,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Retry,
     Submit,
 )
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 
 EXISTS = "a task is found until it is removed, and no longer"
 ONE_ID = "one id, one task"

@@ -11,7 +11,7 @@ from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.replica import Replica
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 READ_SECONDS = 0.15

@@ -34,8 +34,8 @@ from quorate.cluster.state_machine.archive.records import KEYS, Archive
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import Lease
+from quorate.cluster.state_machine.read_only.searches.queries import TaskView
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.searches.queries import TaskView
 from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit
 from quorate.cluster.state_machine.workflows.commands import Restart
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
+from quorate.cluster.state_machine.read_only.searches.causes import CachedShares
 from quorate.cluster.state_machine.records.argument_search import Argument
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
-from quorate.cluster.state_machine.searches.causes import CachedShares
 from quorate.cluster.state_machine.tasks import running_now
 
 PROFILE = "incidents"

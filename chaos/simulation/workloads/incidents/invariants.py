@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from quorate.base.values.events import Event
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
 from quorate.cluster.state_machine.tasks.commands import Accepted, RunNow
 
 

@@ -19,8 +19,8 @@ from quorate.cluster.state_machine.operations.commands import (
 )
 from quorate.cluster.state_machine.operations.queries import ListOperations
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import ListTasks
 
 HELD_SECONDS = 2.0  # The mean duration of the mode, and of a type's refusal.
 

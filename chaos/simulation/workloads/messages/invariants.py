@@ -17,8 +17,8 @@ from quorate.base.values.step_values import THIRD_REPLAY
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.messages.sending import Send, Sent
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import (
     Accepted,
     Cancel,

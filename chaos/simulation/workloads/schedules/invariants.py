@@ -22,6 +22,7 @@ from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import EndMaintenance
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import FINAL, TaskStatus
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.schedules.commands import (
     PutSchedule,
     RunSchedule,
@@ -35,7 +36,6 @@ from quorate.cluster.state_machine.schedules.records import (
     Overlap,
 )
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 

@@ -12,9 +12,9 @@ from quorate.base.values.events import Event
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.symptoms import FAILED_CHILDREN, GetSymptoms
 from quorate.cluster.state_machine.statistics.lapses import EXPIRED, MISSED, SKIPPED
-from quorate.cluster.state_machine.statistics.symptoms import FAILED_CHILDREN, GetSymptoms
 
 _KINDS = {"expired": EXPIRED, "schedule_skipped": SKIPPED, "schedule_missed": MISSED}
 _HOUR_MS = 3_600_000

@@ -25,12 +25,17 @@ from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryD
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.packing import Packer
+from quorate.cluster.state_machine.read_only.searches import queries
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import (
+    CountTasks,
+    GetTask,
+    ListDead,
+    ListTasks,
+)
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.searches import queries
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.store.commands import PutKey
 from quorate.cluster.state_machine.tasks.commands import (
@@ -42,6 +47,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SetKeyRetention,
     Submit,
 )
+from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.protocol.wire.ids import uuid7
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving, planned, with_rows
 from tests.cluster.state_machine.archive.test_equivalence import listed, pages
@@ -504,8 +510,8 @@ def test_a_wrong_count_is_noticed(driver):
 def test_the_status_of_an_archived_task_is_read_unless_the_archive_is_skipped(driver):
     end(driver, "a", "b")
 
-    assert driver.machine.answer(queries.GetStatus("a")).status == "completed"
-    assert driver.machine.answer(queries.GetStatus("a", skips_archive=True)) is None
+    assert driver.machine.answer(GetStatus("a")).status == "completed"
+    assert driver.machine.answer(GetStatus("a", skips_archive=True)) is None
 
 
 def test_a_body_that_rows_share_is_counted_once(driver):

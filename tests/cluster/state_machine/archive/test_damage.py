@@ -14,8 +14,8 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, CancelOperation
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import CountTasks, ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 from quorate.protocol.wire.ids import uuid7
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving, planned
 

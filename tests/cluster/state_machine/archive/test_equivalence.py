@@ -11,6 +11,13 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import (
+    CountTasks,
+    GetTask,
+    ListDead,
+    ListTasks,
+)
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.queries import ListSchedules
@@ -22,8 +29,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     ResumeQueue,
 )
 from quorate.cluster.state_machine.scheduling.queries import ListQueues
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import CountTasks, GetTask, ListDead, ListTasks
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Retry, SetKeyRetention
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline

@@ -21,11 +21,11 @@ from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches import causes, queries
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import GetSearched, ListTasks, Order
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches import causes, queries
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import GetSearched, ListTasks, Order
 from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, Fail, Retry, Submit
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.archive.test_equivalence import listed

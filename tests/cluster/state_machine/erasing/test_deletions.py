@@ -6,11 +6,11 @@ from quorate.base.values.new_task import Notify, Unique, UniqueAmong
 from quorate.cluster.replication.event_stream import Watches
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.event_queries import EventsAfter
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.event_queries import EventsAfter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Submit
 from tests.cluster.state_machine.archive.archiving import with_rows

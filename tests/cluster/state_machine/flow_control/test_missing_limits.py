@@ -11,7 +11,7 @@ from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
-from tests.cluster.state_machine.problems.sites import Site
+from tests.cluster.state_machine.read_only.problems.sites import Site
 
 API = (("api", 1),)
 

@@ -1,8 +1,8 @@
 """Which tasks wait for a limit."""
 
 from quorate.cluster.state_machine.flow_control.queries import GetLimit, ListLimits
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import ListTasks
 
 
 def test_a_limit_counts_its_visible_waiting_tasks_and_a_filter_finds_them(driver):

@@ -9,9 +9,9 @@ from quorate.cluster.state_machine.operations import records as operations
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead, Started
 from quorate.cluster.state_machine.operations.queries import GetOperation, OperationView
 from quorate.cluster.state_machine.operations.records import REMEMBERED_MS, OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import ListDead
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.scheduling.queries import GetQueue
-from quorate.cluster.state_machine.searches.queries import ListDead
 from quorate.cluster.state_machine.tasks.commands import (
     Cancel,
     Complete,

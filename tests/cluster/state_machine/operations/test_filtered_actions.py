@@ -7,9 +7,9 @@ from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import CountTasks
 from quorate.cluster.state_machine.records import text_search
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import CountTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.operations.test_bulk_operations import finish

@@ -7,7 +7,7 @@ import pytest
 from quorate.cluster.state_machine.operations.archived_tasks import PlanAction
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.searches.resume_preview import ListResumable
+from quorate.cluster.state_machine.read_only.searches.resume_preview import ListResumable
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry, Submit
 from tests.cluster.state_machine.workflows.conftest import new
 from tests.cluster.state_machine.workflows.test_child_retries import Mender, archived_or_not

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.owners.in_force import (
 )
 from quorate.cluster.state_machine.owners.records import Declarations
 from quorate.cluster.state_machine.owners.unapplied import FindUnapplied
-from quorate.cluster.state_machine.problems.queries import CountTroubles
+from quorate.cluster.state_machine.read_only.problems.queries import CountTroubles
 from quorate.cluster.state_machine.records.settings import (
     HELD,
     NO_SETTINGS,

@@ -4,8 +4,8 @@ import pytest
 
 from quorate.cluster.state_machine import queries
 from quorate.cluster.state_machine.commands import Refusal
-from quorate.cluster.state_machine.searches import queries as searches
-from quorate.cluster.state_machine.searches.queries import ListDead
+from quorate.cluster.state_machine.read_only.searches import queries as searches
+from quorate.cluster.state_machine.read_only.searches.queries import ListDead
 from quorate.cluster.state_machine.tasks.commands import Cancel, Removed, RemoveDead, Retry
 
 

@@ -6,8 +6,8 @@ import msgpack
 import pytest
 
 from quorate.base.values.payloads import JSON, MSGPACK
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.queries import ListTasks
 
 FORMATS = {
     JSON: lambda value: json.dumps(value, ensure_ascii=False).encode(),

@@ -4,11 +4,11 @@ from quorate.base.values.new_task import TaskSpec
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import Refused, Tick
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule, ListUnplanned
 from quorate.cluster.state_machine.schedules.records import OCCURRENCES_MIN, Definition, Schedules
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.state_machine.conftest import Driver
 
 MINUTE_MS = 60_000

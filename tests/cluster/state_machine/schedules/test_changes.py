@@ -6,6 +6,7 @@ from quorate.base.values.new_task import TypeOptions
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules import changes
 from quorate.cluster.state_machine.schedules.commands import (
@@ -28,7 +29,6 @@ from quorate.cluster.state_machine.schedules.queries import (
 )
 from quorate.cluster.state_machine.schedules.records import Overlap
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.schedules.schedules import (
     MINUTE_MS,

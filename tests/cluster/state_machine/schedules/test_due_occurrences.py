@@ -8,6 +8,7 @@ from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import SetCalendar
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.settings import QueueSettings
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import (
@@ -25,7 +26,6 @@ from quorate.cluster.state_machine.schedules.records import (
     task_id_of,
 )
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.schedules.schedules import (

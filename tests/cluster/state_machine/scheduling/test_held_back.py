@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail
 from quorate.cluster.state_machine.workflows.commands import Suspend
 from tests.cluster.state_machine.copying import copy_of
-from tests.cluster.state_machine.problems.sites import HANGS, Site
+from tests.cluster.state_machine.read_only.problems.sites import HANGS, Site
 
 DOWN = {"error": "down"}
 

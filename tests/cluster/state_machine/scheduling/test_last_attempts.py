@@ -6,6 +6,7 @@ from quorate.base.values.new_task import Backoff
 from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.read_only.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Leave,
@@ -13,9 +14,8 @@ from quorate.cluster.state_machine.scheduling.commands import (
     PauseQueue,
     SuspendNode,
 )
-from quorate.cluster.state_machine.scheduling.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
-from tests.cluster.state_machine.problems.sites import HANGS, Site
+from tests.cluster.state_machine.read_only.problems.sites import HANGS, Site
 from tests.cluster.state_machine.scheduling.test_held_back import fleet, held_back, hold_back
 from tests.cluster.state_machine.workflows.conftest import saved
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, begun, raised

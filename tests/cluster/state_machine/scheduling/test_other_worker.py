@@ -7,7 +7,7 @@ import pytest
 from quorate.base.values.new_task import Backoff
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.tasks.commands import Fail, Retry
-from tests.cluster.state_machine.problems.sites import Site
+from tests.cluster.state_machine.read_only.problems.sites import Site
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver
 
 SOON = Backoff(initial_ms=1, max_ms=1, jitter_thousandths=0)

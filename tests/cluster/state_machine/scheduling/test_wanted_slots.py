@@ -6,8 +6,12 @@ import pytest
 
 from quorate.base.values.new_task import Batching, TypeOptions
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
+from quorate.cluster.state_machine.read_only import wanted_slots
+from quorate.cluster.state_machine.read_only.wanted_slots import (
+    CountMissingSlots,
+    CountWantedSlots,
+)
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.cluster.state_machine.scheduling import wanted_slots
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Leave,
@@ -16,10 +20,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
     SetTypeOptions,
 )
 from quorate.cluster.state_machine.scheduling.queries import CountWorkerSlots
-from quorate.cluster.state_machine.scheduling.wanted_slots import (
-    CountMissingSlots,
-    CountWantedSlots,
-)
 from quorate.cluster.state_machine.tasks.commands import Fail
 from tests.cluster.state_machine.scheduling.test_batches import BatchDriver
 

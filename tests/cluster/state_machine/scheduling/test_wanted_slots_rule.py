@@ -8,10 +8,10 @@ from math import inf
 
 import pytest
 
+from quorate.cluster.state_machine.read_only import wanted_slots
+from quorate.cluster.state_machine.read_only.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready import bundles
-from quorate.cluster.state_machine.scheduling import wanted_slots
-from quorate.cluster.state_machine.scheduling.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine import reference_scheduler as model
 from tests.cluster.state_machine.flow_control.busy_entries import CrowdedWork, Work

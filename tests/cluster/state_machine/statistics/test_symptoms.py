@@ -3,6 +3,11 @@
 import pytest
 
 from quorate.cluster.state_machine.archiving.part import SetArchive
+from quorate.cluster.state_machine.read_only.symptoms import (
+    DEAD_LETTERS,
+    FAILED_CHILDREN,
+    GetSymptoms,
+)
 from quorate.cluster.state_machine.statistics.lapses import (
     EXPIRED,
     GROUPS_MAX,
@@ -10,11 +15,6 @@ from quorate.cluster.state_machine.statistics.lapses import (
     SKIPPED,
     Group,
     Lapses,
-)
-from quorate.cluster.state_machine.statistics.symptoms import (
-    DEAD_LETTERS,
-    FAILED_CHILDREN,
-    GetSymptoms,
 )
 from quorate.cluster.state_machine.tasks.commands import DeleteTask, Retry
 from quorate.gateway.statistics import symptoms

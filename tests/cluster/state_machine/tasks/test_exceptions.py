@@ -2,8 +2,8 @@
 
 import pytest
 
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Fail, RemoveDead, Retry
 from quorate.cluster.state_machine.tasks.exceptions import ATTEMPTS_MAX
 from tests.cluster.state_machine.conftest import Driver

@@ -10,9 +10,9 @@ from quorate.base.values.new_task import NewTask, Notify
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.handlers import COMMANDS
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scope import UsesTask
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Complete, Retry, Submit
 from quorate.cluster.state_machine.uploads.changes import KEPT_MS, RESULTS_MAX, AddChunk, DropUpload
 from quorate.cluster.state_machine.uploads.queries import GetChunk, read_whole

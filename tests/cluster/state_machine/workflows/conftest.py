@@ -10,9 +10,9 @@ from quorate.cluster.state_machine.commands import NotLookedUp
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer, Register
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Complete, DeleteTask, Fail, Submit
 from quorate.cluster.state_machine.workflows.commands import (

@@ -14,10 +14,10 @@ from quorate.cluster.state_machine.operations.archived_tasks import PlanAction
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.archive.archiving import TINY

@@ -13,16 +13,16 @@ from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.operations.queries import GetOperation
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.reach import CountReach
+from quorate.cluster.state_machine.read_only.searches.resume_preview import (
+    ListResumable,
+    PreviewResume,
+)
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.reach import CountReach
-from quorate.cluster.state_machine.searches.resume_preview import (
-    ListResumable,
-    PreviewResume,
-)
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep

@@ -7,11 +7,11 @@ from quorate.base.values.step_values import FIFTH_REPLAY, FOURTH_REPLAY
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.memory import disk_quota
+from quorate.cluster.state_machine.read_only.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.scheduling.commands import Offer, PauseQueue, ResumeQueue
-from quorate.cluster.state_machine.scheduling.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from quorate.cluster.state_machine.workflows.steps import headroom
-from tests.cluster.state_machine.problems.test_counts import stuck
+from tests.cluster.state_machine.read_only.problems.test_counts import stuck
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved, sleep
 
 EIGHTH = 100_000

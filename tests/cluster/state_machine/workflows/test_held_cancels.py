@@ -6,9 +6,9 @@ import pytest
 
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches.reach import CountReach
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting import exporting
-from quorate.cluster.state_machine.searches.reach import CountReach
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved, sleep

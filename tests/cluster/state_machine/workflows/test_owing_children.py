@@ -4,7 +4,7 @@ import pytest
 
 from quorate.base.values.rule_versions import OWING_CHILDREN_FROM
 from quorate.cluster.state_machine.archiving.part import SetArchive
-from quorate.cluster.state_machine.statistics.symptoms import FAILED_CHILDREN, GetSymptoms
+from quorate.cluster.state_machine.read_only.symptoms import FAILED_CHILDREN, GetSymptoms
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, Leader, failed, new, saved

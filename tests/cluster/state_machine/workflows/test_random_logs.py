@@ -8,7 +8,7 @@ from quorate.cluster import codec
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.searches.queries import GetTask
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.cluster.rendering import rendered
 from tests.cluster.state_machine.copying import copy_of

@@ -8,9 +8,9 @@ import pytest
 from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.handlers import QUERIES
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches import reach
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.scope import UsesQueue
-from quorate.cluster.state_machine.searches import reach
 from tests.cluster.state_machine.archive.archiving import TINY
 from tests.cluster.state_machine.workflows.conftest import Leader, deletes_unfinished, new, sleep
 

@@ -9,8 +9,11 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import EXAMINED_MAX
+from quorate.cluster.state_machine.read_only.searches.resume_preview import (
+    ListResumable,
+    PreviewResume,
+)
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.searches.resume_preview import ListResumable, PreviewResume
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.workflows.conftest import failed, new, saved
 from tests.cluster.state_machine.workflows.test_child_retries import Mender, archived_or_not

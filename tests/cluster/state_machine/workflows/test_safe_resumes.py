@@ -10,15 +10,15 @@ from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import RaiseVersion, Refusal
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
-from quorate.cluster.state_machine.schedules.records import Definition
-from quorate.cluster.state_machine.searches import resume_preview
-from quorate.cluster.state_machine.searches.resume_preview import (
+from quorate.cluster.state_machine.read_only.searches import resume_preview
+from quorate.cluster.state_machine.read_only.searches.resume_preview import (
     ListRelatives,
     ListResumable,
     PreviewResume,
 )
+from quorate.cluster.state_machine.records.task_filter import TaskFilter
+from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
+from quorate.cluster.state_machine.schedules.records import Definition
 from quorate.cluster.state_machine.tasks.commands import Cancel, Retry
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, failed, new, saved, sleep
 from tests.cluster.state_machine.workflows.functions import raised

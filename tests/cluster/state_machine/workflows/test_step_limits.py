@@ -5,7 +5,7 @@ import pytest
 from quorate.cluster import codec
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
 from quorate.cluster.state_machine.flow_control.queries import ListUnknownLimits
-from quorate.cluster.state_machine.problems.queries import CountTroubles
+from quorate.cluster.state_machine.read_only.problems.queries import CountTroubles
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel, Wake
 from quorate.cluster.state_machine.workflows.steps.step_limits import ADVANCE_MS, LATE_MS, REVIEW_MS

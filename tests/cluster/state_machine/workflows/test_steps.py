@@ -7,10 +7,10 @@ import pytest
 from quorate.base.values.step_values import StepCursor
 from quorate.cluster.state_machine.commands import Refusal, SetCalendar
 from quorate.cluster.state_machine.new_cluster import leap
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.registry import REGISTRY
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.scope import AddsTasks, UsesTask
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,

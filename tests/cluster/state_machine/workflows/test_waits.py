@@ -3,10 +3,10 @@
 import pytest
 
 from quorate.cluster.state_machine.handlers import QUERIES
+from quorate.cluster.state_machine.read_only.searches import waits
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
+from quorate.cluster.state_machine.read_only.searches.waits import ListWaits
 from quorate.cluster.state_machine.scope import UsesQueue
-from quorate.cluster.state_machine.searches import waits
-from quorate.cluster.state_machine.searches.queries import ListTasks
-from quorate.cluster.state_machine.searches.waits import ListWaits
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import NewAttempt, NewStep
 from tests.cluster.state_machine.workflows.conftest import new, saved, sleep

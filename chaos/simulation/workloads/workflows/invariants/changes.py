@@ -31,10 +31,10 @@ from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.output.queries import GetOutput, OutputPage
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.records.steps import DETACHED, ERASED, WITHDRAWN, Steps
 from quorate.cluster.state_machine.records.tasks import TaskRun
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
-from quorate.cluster.state_machine.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 from quorate.cluster.state_machine.tasks.last_attempts import sole_tail
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep

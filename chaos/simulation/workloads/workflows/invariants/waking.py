@@ -10,7 +10,7 @@ from quorate.chaos.simulation.workloads.workflows.invariants.changes import Chan
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.searches.waiting import BLOCKED_ON_MAX
+from quorate.cluster.state_machine.read_only.searches.waiting import BLOCKED_ON_MAX
 from quorate.cluster.state_machine.tasks.commands import Wake
 from quorate.cluster.state_machine.workflows.commands import Signal
 

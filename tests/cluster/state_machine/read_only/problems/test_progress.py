@@ -6,8 +6,8 @@ from quorate.base.values.new_task import Backoff, Extras, NewTask
 from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.output.commands import Emit
-from quorate.cluster.state_machine.problems.observations import Observations
-from quorate.cluster.state_machine.problems.queries import CountTroubles
+from quorate.cluster.state_machine.read_only.problems.observations import Observations
+from quorate.cluster.state_machine.read_only.problems.queries import CountTroubles
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings
 from quorate.cluster.state_machine.schedules.commands import PutSchedule, RunSchedule
 from quorate.cluster.state_machine.schedules.records import Definition
@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.tasks.commands import Fail, Report, Submit
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewAttempt, NewStep, Suspend
-from tests.cluster.state_machine.problems.sites import HANGS, HOUR, MINUTE, Site
+from tests.cluster.state_machine.read_only.problems.sites import HANGS, HOUR, MINUTE, Site
 
 DOWN = {"error": "ConnectionError: down"}
 NOT_READY = {"error": "Retry: not ready", "retry_after_ms": 10_000}

@@ -8,7 +8,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.model import PENDING, arrival_of
-from quorate.cluster.state_machine.problems import (
+from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.read_only.problems import (
     endless,
     failing_workers,
     limited_steps,
@@ -18,7 +19,7 @@ from quorate.cluster.state_machine.problems import (
     troubled_workers,
     unread_signals,
 )
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems.census import (
     CHUNK,
     Census,
     Problems,
@@ -27,13 +28,12 @@ from quorate.cluster.state_machine.problems.census import (
     Work,
     next_step_of,
 )
-from quorate.cluster.state_machine.problems.observations import Observations
-from quorate.cluster.state_machine.queries import Query, Sees
+from quorate.cluster.state_machine.read_only.problems.observations import Observations
+from quorate.cluster.state_machine.read_only.searches.waiting import waiting
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of, tenant_of
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, no_queue, of_optional_queue
-from quorate.cluster.state_machine.searches.waiting import waiting
 from quorate.cluster.state_machine.state import State
 
 _REASON_WORK = 40

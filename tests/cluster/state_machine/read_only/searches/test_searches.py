@@ -2,12 +2,12 @@
 
 from quorate.base.values.new_task import TypeOptions
 from quorate.cluster.state_machine.operations.records import OperationKind
+from quorate.cluster.state_machine.read_only.searches import causes
+from quorate.cluster.state_machine.read_only.searches import queries as task_queries
+from quorate.cluster.state_machine.read_only.searches.causes import ListCauses
+from quorate.cluster.state_machine.read_only.searches.queries import CountTasks, ListTasks
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
-from quorate.cluster.state_machine.searches import causes
-from quorate.cluster.state_machine.searches import queries as task_queries
-from quorate.cluster.state_machine.searches.causes import ListCauses
-from quorate.cluster.state_machine.searches.queries import CountTasks, ListTasks
 
 
 def failed(driver, *errors, **fields):

@@ -8,10 +8,10 @@ from quorate.base.values.new_task import NewTask, Policy
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.problems.observations import Observations
-from quorate.cluster.state_machine.problems.queries import CountTroubles
+from quorate.cluster.state_machine.read_only.problems.observations import Observations
+from quorate.cluster.state_machine.read_only.problems.queries import CountTroubles
+from quorate.cluster.state_machine.read_only.symptoms import Symptoms
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
-from quorate.cluster.state_machine.statistics.symptoms import Symptoms
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
 from quorate.cluster.state_machine.workflows.commands import Suspend
 from quorate.gateway.problems import listing

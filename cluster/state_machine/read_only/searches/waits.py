@@ -24,13 +24,13 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.read_only.searches.waiting import blocked_on, blocked_until_ms
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
 from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, of_optional_queue
-from quorate.cluster.state_machine.searches.waiting import blocked_on, blocked_until_ms
 from quorate.cluster.state_machine.state import State
 
 WaitKind = Literal["signal", "sleep", "child", "function", "dependency"]

@@ -12,7 +12,7 @@ from typing import Final
 from quorate.cluster.state_machine.flow_control.queries import missing_for
 from quorate.cluster.state_machine.memory import notification_space, quota
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems.census import (
     CHUNK,
     Problems,
     Subject,
@@ -22,8 +22,8 @@ from quorate.cluster.state_machine.problems.census import (
     chunks,
     tally_of,
 )
-from quorate.cluster.state_machine.problems.observations import STARTING_MS
-from quorate.cluster.state_machine.problems.progress import (
+from quorate.cluster.state_machine.read_only.problems.observations import STARTING_MS
+from quorate.cluster.state_machine.read_only.problems.progress import (
     BACKLOG,
     KEY,
     SLOTS,
@@ -31,12 +31,12 @@ from quorate.cluster.state_machine.problems.progress import (
     Backlog,
     Judge,
 )
+from quorate.cluster.state_machine.read_only.searches.similar_types import similar_type
+from quorate.cluster.state_machine.read_only.searches.waiting import is_served
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task, key_of, tenant_of
 from quorate.cluster.state_machine.scheduling import stepping_aside
-from quorate.cluster.state_machine.searches.similar_types import similar_type
-from quorate.cluster.state_machine.searches.waiting import is_served
 from quorate.cluster.state_machine.sorted_records import Ordered
 from quorate.cluster.state_machine.tasks import suspects
 from quorate.cluster.state_machine.workflows.records import Workflows

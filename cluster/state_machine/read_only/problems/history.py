@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Final, NamedTuple
 
-from quorate.cluster.state_machine.problems.census import Viewpoint
+from quorate.cluster.state_machine.read_only.problems.census import Viewpoint
 from quorate.cluster.state_machine.statistics.figures import Figures, percentile_ms
 from quorate.cluster.state_machine.statistics.lapses import MINUTE_MS
 from quorate.cluster.state_machine.statistics.records import (

@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.flow_control.queries import missing_for
 from quorate.cluster.state_machine.flow_control.savings import is_suspect
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, TaskStatus, due_ms
+from quorate.cluster.state_machine.read_only.searches.similar_types import similar_type
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
@@ -32,7 +33,6 @@ from quorate.cluster.state_machine.records.tasks import (
     waits_for_space,
 )
 from quorate.cluster.state_machine.scheduling import batches, isolation
-from quorate.cluster.state_machine.searches.similar_types import similar_type
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import last_attempts
 from quorate.cluster.state_machine.workflows.steps import headroom

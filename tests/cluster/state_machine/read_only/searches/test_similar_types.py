@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.base.values.new_task import TypeOptions
-from quorate.cluster.state_machine.problems.queries import CountTroubles
+from quorate.cluster.state_machine.read_only.problems.queries import CountTroubles
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 
 SERVED = "app.tasks.send_email"

@@ -15,20 +15,20 @@ from quorate.cluster.state_machine.flow_control.queries import missing_for
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, RETRYING, SCHEDULED, WAITING
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.read_only.problems.census import (
     Census,
     Viewpoint,
     Work,
     chunks,
     next_step_of,
 )
-from quorate.cluster.state_machine.queries import Query
+from quorate.cluster.state_machine.read_only.searches.waiting import blocked_on, blocked_until_ms
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of, steps_of
 from quorate.cluster.state_machine.records.workers import Worker, ability_tags
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, of_worker
-from quorate.cluster.state_machine.searches.waiting import blocked_on, blocked_until_ms
 from quorate.cluster.state_machine.state import State
 
 DUE: Final = "due"

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Final
 
-from quorate.cluster.state_machine.problems import history
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems import history
+from quorate.cluster.state_machine.read_only.problems.census import (
     CHUNK,
     Problems,
     Subject,
@@ -17,8 +17,8 @@ from quorate.cluster.state_machine.problems.census import (
     Work,
     chunks,
 )
-from quorate.cluster.state_machine.problems.observations import Observations
-from quorate.cluster.state_machine.problems.progress import BACKLOG, BACKLOG_MS, Backlog
+from quorate.cluster.state_machine.read_only.problems.observations import Observations
+from quorate.cluster.state_machine.read_only.problems.progress import BACKLOG, BACKLOG_MS, Backlog
 from quorate.cluster.state_machine.statistics.lapses import MINUTE_MS
 from quorate.cluster.state_machine.statistics.records import SAMPLE_MS
 from quorate.cluster.state_machine.workflows.records import Workflows

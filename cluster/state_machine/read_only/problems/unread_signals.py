@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.base.values.step_values import signal_of
 from quorate.cluster.state_machine.model import BLOCKED
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems.census import (
     Problems,
     Subject,
     Tally,

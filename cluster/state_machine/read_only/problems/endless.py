@@ -10,8 +10,8 @@ from collections.abc import Generator
 from typing import Final
 
 from quorate.cluster.state_machine.model import RETRYING
-from quorate.cluster.state_machine.problems import history
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems import history
+from quorate.cluster.state_machine.read_only.problems.census import (
     CHUNK,
     Problems,
     Subject,
@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.problems.census import (
     chunks,
     tally_of,
 )
-from quorate.cluster.state_machine.problems.progress import (
+from quorate.cluster.state_machine.read_only.problems.progress import (
     BOUND_FACTOR,
     NO_HISTORY_MS,
     Judge,

@@ -1,7 +1,7 @@
 """The gateway copies the response for a new task from that of another with the same likeness."""
 
 from quorate.base.values.new_task import NewTask
-from quorate.cluster.state_machine.searches.queries import likeness
+from quorate.cluster.state_machine.read_only.searches.queries import likeness
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 

@@ -10,7 +10,7 @@ from collections.abc import Generator
 from typing import Final, NamedTuple
 
 from quorate.base.values import payloads
-from quorate.cluster.state_machine.problems.census import CHUNK, Viewpoint, Work, chunks
+from quorate.cluster.state_machine.read_only.problems.census import CHUNK, Viewpoint, Work, chunks
 from quorate.cluster.state_machine.records.ready.worker_groups import Profile
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, steps_of
 from quorate.cluster.state_machine.statistics.records import OPEN_ROWS_MAX, RANGES_MS, Key

@@ -21,6 +21,12 @@ from quorate.cluster.state_machine.model import FAILED, RaisedException, TaskSta
 from quorate.cluster.state_machine.operations import filtered_actions
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, READ_BYTES_MAX, Query, Sees
+from quorate.cluster.state_machine.read_only.searches.waiting import (
+    blocked_on,
+    blocked_until_ms,
+    waiting,
+    waits_like_others,
+)
 from quorate.cluster.state_machine.records.steps import StepCounts
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, SearchStep, with_error
@@ -28,12 +34,6 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue, no_queue, of_queue
-from quorate.cluster.state_machine.searches.waiting import (
-    blocked_on,
-    blocked_until_ms,
-    waiting,
-    waits_like_others,
-)
 from quorate.cluster.state_machine.state import State
 
 _NUMBERS = 1 << 64  # Above any task number. A `CountTasks` cursor is `block * _NUMBERS + number`.
@@ -101,31 +101,6 @@ def get_task(state: State, query: GetTask) -> TaskView | None:
     """The task, if it exists."""
     task = lookups.read_task(state, query.task_id)
     return None if task is None else task_view(state, task)
-
-
-class StatusView(NamedTuple):
-    """The queue and the status of a task."""
-
-    queue: str
-    status: TaskStatus
-    is_child: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class GetStatus(Query[StatusView | None]):
-    """Like `GetTask`, for callers that need no data or result."""
-
-    task_id: str
-    skips_archive: bool = False  # If true, it never raises `BodiesMissing`.
-
-
-@answers(GetStatus, scope=no_queue, hides=Hides.RESULT)
-def get_status(state: State, query: GetStatus) -> StatusView | None:
-    """The task's queue and status, if it exists."""
-    task = state.task(query.task_id)
-    if task is None and not query.skips_archive:
-        task = lookups.read_task(state, query.task_id)
-    return None if task is None else StatusView(task.spec.queue, task.status, task.spec.is_child)
 
 
 class TaskPage(NamedTuple):

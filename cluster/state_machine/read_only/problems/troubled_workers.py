@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.owners.records import Declarations
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems.census import (
     CHUNK,
     Problems,
     Subject,
@@ -20,8 +20,13 @@ from quorate.cluster.state_machine.problems.census import (
     chunks,
     tally_of,
 )
-from quorate.cluster.state_machine.problems.progress import SLOTS, Backlog, Stall, is_overdue
-from quorate.cluster.state_machine.problems.stuck import CRASHING_TASKS, LOST_MS
+from quorate.cluster.state_machine.read_only.problems.progress import (
+    SLOTS,
+    Backlog,
+    Stall,
+    is_overdue,
+)
+from quorate.cluster.state_machine.read_only.problems.stuck import CRASHING_TASKS, LOST_MS
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.tasks import leases

@@ -6,10 +6,10 @@ import pytest
 
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
-from quorate.cluster.state_machine.problems.queries import CountTroubles, CountWaiting
+from quorate.cluster.state_machine.read_only.problems.queries import CountTroubles, CountWaiting
+from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Heartbeat
-from quorate.cluster.state_machine.searches.queries import ListTasks
 from quorate.cluster.state_machine.tasks.commands import Fail, Submit
 from quorate.cluster.state_machine.workflows.commands import NewAttempt, NewStep
 from tests.cluster.state_machine.conftest import Driver
@@ -256,7 +256,7 @@ def test_a_task_is_counted_with_its_newest_error(driver):
 
 
 def test_an_error_keeps_its_group_when_the_cache_of_causes_is_cleared(driver, monkeypatch):
-    monkeypatch.setattr("quorate.cluster.state_machine.problems.retrying._LINES_MAX", 1)
+    monkeypatch.setattr("quorate.cluster.state_machine.read_only.problems.retrying._LINES_MAX", 1)
     driver.worker(slots=3)
     driver.submit(*"abc")
     for task_id, error in zip("abc", ("down", "busy", "down"), strict=True):

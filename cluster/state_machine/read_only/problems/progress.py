@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 
 from quorate.base.values.new_task import NO_EXTRAS
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.problems import history
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems import history
+from quorate.cluster.state_machine.read_only.problems.census import (
     CHUNK,
     Problems,
     Subject,
@@ -25,8 +25,8 @@ from quorate.cluster.state_machine.problems.census import (
     chunks,
     tally_of,
 )
-from quorate.cluster.state_machine.problems.history import Flow, Runs, Slowdown
-from quorate.cluster.state_machine.problems.observations import Observations, Running
+from quorate.cluster.state_machine.read_only.problems.history import Flow, Runs, Slowdown
+from quorate.cluster.state_machine.read_only.problems.observations import Observations, Running
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limiters import Limiter, LimiterKey
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task, key_of

@@ -2,12 +2,12 @@
 
 import pytest
 
-from quorate.cluster.state_machine.problems.remaining import CountRemaining
+from quorate.cluster.state_machine.read_only.problems.remaining import CountRemaining
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
 from quorate.cluster.state_machine.tasks.commands import Fail
 from quorate.cluster.state_machine.workflows.commands import NewAttempt, NewStep
-from tests.cluster.state_machine.problems.test_counts import HOUR_MS, counted, fail
+from tests.cluster.state_machine.read_only.problems.test_counts import HOUR_MS, counted, fail
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, sleep
 
 WORK = "work"

@@ -6,12 +6,12 @@ from quorate.base.values.new_task import NewTask
 from quorate.base.values.rule_versions import DIAGNOSES_FROM
 from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
+from quorate.cluster.state_machine.read_only.symptoms import recent_dead_letters
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules, PutSchedule
 from quorate.cluster.state_machine.schedules.records import CatchUp, Definition, Schedules
 from quorate.cluster.state_machine.scheduling.commands import Drain, Heartbeat, Leave
 from quorate.cluster.state_machine.statistics import known_signals
-from quorate.cluster.state_machine.statistics.symptoms import recent_dead_letters
 from quorate.cluster.state_machine.tasks.commands import Complete
 from quorate.cluster.state_machine.workflows.commands import (
     AddSteps,
@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.workflows.commands import (
 )
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.cluster.state_machine.copying import copy_of
-from tests.cluster.state_machine.problems.sites import HANGS, HOUR, MINUTE, Site
+from tests.cluster.state_machine.read_only.problems.sites import HANGS, HOUR, MINUTE, Site
 
 DAY = 24 * HOUR
 PLACE = "orders.py:12 in fetch"

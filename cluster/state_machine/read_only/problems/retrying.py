@@ -13,7 +13,8 @@ from quorate.base.values.frozen_texts import ChosenRetry
 from quorate.base.values.step_values import OPEN
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.model import PROCESSING, RETRYING
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.queries import EXAMINED_MAX
+from quorate.cluster.state_machine.read_only.problems.census import (
     CHUNK,
     Problems,
     Subject,
@@ -23,14 +24,13 @@ from quorate.cluster.state_machine.problems.census import (
     chunks,
     tally_of,
 )
-from quorate.cluster.state_machine.problems.progress import Judge
-from quorate.cluster.state_machine.queries import EXAMINED_MAX
+from quorate.cluster.state_machine.read_only.problems.progress import Judge
+from quorate.cluster.state_machine.read_only.searches.causes import CAUSES_MAX
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
 from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line
 from quorate.cluster.state_machine.records.steps import Attempts, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
-from quorate.cluster.state_machine.searches.causes import CAUSES_MAX
 from quorate.cluster.state_machine.statistics.figures import Figures
 from quorate.cluster.state_machine.statistics.lapses import MINUTE_MS
 from quorate.cluster.state_machine.statistics.records import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cluster.state_machine.holding_back.records import Standings
-from quorate.cluster.state_machine.problems.census import (
+from quorate.cluster.state_machine.read_only.problems.census import (
     Problems,
     Subject,
     Tally,
