@@ -57,7 +57,13 @@ LAYERS = {
     ),
 }  # fmt: skip
 # Files and folders that share the place of another, so that both may import each other.
-SAME_PLACE = {"workflows.steps": "tasks"}
+SAME_PLACE = {
+    "workflows.steps": "tasks",
+    "former_rules.former_error_filter": "records",
+    "former_rules.former_resumes": "tasks",
+    "former_rules.former_isolation": "scheduling",
+    "former_rules.former_passes": "scheduling",
+}
 # The only imports in the other direction, and why.
 UPWARD = {
     ("parts", "state"): "the state holds its parts, and their functions take the state",

@@ -10,8 +10,9 @@ from collections.abc import Callable
 
 from quorate.base.values.rule_versions import HALVING_FROM, ONE_ORDER_FROM
 from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.former_rules import former_isolation
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.scheduling import former_isolation, isolation, scheduler
+from quorate.cluster.state_machine.scheduling import isolation, scheduler
 from quorate.cluster.state_machine.state import State
 
 UNITS_MAX = 1_000

@@ -52,6 +52,7 @@ from quorate.cluster.state_machine.flow_control.commands import (
     SetLimit,
     SetQueue,
 )
+from quorate.cluster.state_machine.former_rules.former_error_filter import FormerErrorFilter
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
@@ -72,7 +73,6 @@ from quorate.cluster.state_machine.owners.declared_types import DeclareTypes
 from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.in_force import Declare, ReportUnapplied
 from quorate.cluster.state_machine.read_only.searches.queries import GetTask
-from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.resubmitting.commands import (

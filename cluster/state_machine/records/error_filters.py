@@ -8,9 +8,6 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from quorate.base.values.rule_versions import (
-    FILTERS_FROM,
-    FORWARD_RESUME_FROM,
-    INCIDENTS_FROM,
     INNERMOST_ERRORS_FROM,
 )
 from quorate.cluster.state_machine.model import BLOCKED, FAILED
@@ -21,13 +18,11 @@ from quorate.cluster.state_machine.records.error_groups import (
     STEP,
     Cause,
     cause_of,
-    classify,
     innermost,
 )
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
     first_line,
-    pattern_of,
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.steps import StepOutcome
@@ -85,7 +80,7 @@ class ErrorFilter(NamedTuple):
         run = task.run
         if run is None:
             return Checked(matches=False, work=_CAUSE_WORK, surcharge=0)
-        errors = [run.error] if _has_error(task) else []
+        errors = [run.error] if has_error(task) else []
         surcharge = CAUSE_FACTOR * surcharge_of_pattern(task)
         if task.status is BLOCKED and run.steps is not None:
             retrying = run.steps.retrying_steps()[:_STEPS_MAX]
@@ -95,50 +90,14 @@ class ErrorFilter(NamedTuple):
 
     def literals(self) -> list[str]:
         """Texts that a matching error contains."""
-        return _literals(self.group, self.code)
+        return literals_of(self.group, self.code)
 
 
-class FormerErrorFilter(NamedTuple):
-    """The filter of actions before `INNERMOST_ERRORS_FROM`. Old logs and snapshots have it.
-
-    It classifies the whole first line, so a workflow is in another group than its step's error.
-    """
-
-    pattern: str | None = None
-    group: str | None = None
-    code: str | None = None
-    step: str | None = None
-
-    @property
-    def since(self) -> int:
-        """As in `ErrorFilter`."""
-        if self.step is not None:
-            return FORWARD_RESUME_FROM
-        return FILTERS_FROM if self.group is None and self.code is None else INCIDENTS_FROM
-
-    def check(self, task: Task) -> Checked:
-        """Compare the task's error."""
-        error = None if task.run is None else task.run.error
-        matches, factor = True, 0
-        if self.pattern is not None:
-            matches, factor = error is not None and pattern_of(error) == self.pattern, 1
-        group, code, step = classify(first_line(error))
-        if matches and (self.group is not None or self.code is not None):
-            matches = _has_error(task) and self.group in (None, group) and self.code in (None, code)
-            factor += CAUSE_FACTOR
-        matches = matches and self.step in (None, step)
-        return Checked(matches, factor * PATTERN_WORK, factor * surcharge_of_pattern(task))
-
-    def literals(self) -> list[str]:
-        """As in `ErrorFilter`."""
-        return _literals(self.pattern, None) + _literals(self.group, self.code)
-
-
-def _has_error(task: Task) -> bool:
+def has_error(task: Task) -> bool:
     """A failed task counts even if it has no message."""
     return task.run is not None and (task.run.error is not None or task.status is FAILED)
 
 
-def _literals(group: str | None, code: str | None) -> list[str]:
+def literals_of(group: str | None, code: str | None) -> list[str]:
     parts = [] if code is None or code == NO_VARIANT else code.split(" ", 1)
     return [part for part in (*parts, max((group or "").split("…"), key=len)) if part]

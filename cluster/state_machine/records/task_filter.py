@@ -7,8 +7,9 @@ from typing import Any, NamedTuple
 
 from quorate.base.values.new_task import NO_EXTRAS, without_defaults
 from quorate.base.values.rule_versions import FILTERS_FROM, INCIDENTS_FROM
+from quorate.cluster.state_machine.former_rules.former_error_filter import FormerErrorFilter
 from quorate.cluster.state_machine.model import BLOCKED, FINAL, TaskStatus
-from quorate.cluster.state_machine.records.error_filters import ErrorFilter, FormerErrorFilter
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
 
 Pair = tuple[str, str]

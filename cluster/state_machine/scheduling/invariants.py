@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from quorate.base.values.constants import ASYNC_SLOTS
 from quorate.base.values.rule_versions import HALVING_FROM
+from quorate.cluster.state_machine.former_rules import former_isolation
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import (
     ARRIVAL_STEP,
@@ -31,7 +32,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import Profile, W
 from quorate.cluster.state_machine.records.ready.worker_pools import Ranked, Ranking
 from quorate.cluster.state_machine.records.tasks import key_of
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.scheduling import former_isolation, isolation
+from quorate.cluster.state_machine.scheduling import isolation
 from quorate.cluster.state_machine.scheduling.assignments import least_loaded
 from quorate.cluster.state_machine.state import State
 

@@ -20,18 +20,14 @@ from quorate.base.values.rule_versions import (
     URGENCY_FROM,
 )
 from quorate.cluster.state_machine.flow_control import usage
+from quorate.cluster.state_machine.former_rules import former_passes
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import notification_space
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.ready.sub_queues import SubQueue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
-from quorate.cluster.state_machine.scheduling import (
-    assignments,
-    batches,
-    former_passes,
-    stepping_aside,
-)
+from quorate.cluster.state_machine.scheduling import assignments, batches, stepping_aside
 from quorate.cluster.state_machine.scheduling.agenda import Agenda
 from quorate.cluster.state_machine.scheduling.assignments import suspect_before
 from quorate.cluster.state_machine.scheduling.hidden_lists import task_to_lease

@@ -39,6 +39,7 @@ from quorate.base.values.rule_versions import (
 from quorate.base.values.step_values import newest_replay
 from quorate.cluster.state_machine.commands import Noted, Refusal, Refused, Ticked
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.former_rules import former_isolation
 from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
@@ -50,13 +51,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.scheduling import (
-    batches,
-    dropped_leases,
-    former_isolation,
-    round_robin,
-    scheduler,
-)
+from quorate.cluster.state_machine.scheduling import batches, dropped_leases, round_robin, scheduler
 from quorate.cluster.state_machine.scheduling.commands import (
     BeginTerm,
     Drain,

@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.archive.records import NEVER
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.former_rules import former_resumes
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
@@ -135,7 +136,7 @@ def check(
     if is_safe:
         obstacle = _obstacle(relatives, task, start, command)
     else:
-        obstacle = _former_obstacle(task, start, command)
+        obstacle = former_resumes.obstacle(task, start, command)
     if obstacle is not None:
         return Refused(Refusal.NOT_RETRYABLE, obstacle)
     # A child that only finishes its cancellation needs no parent.
@@ -181,14 +182,6 @@ def _obstacle(relatives: Relatives, task: Task, start: Step | None, command: Ret
         )
     past = settling.plan(task, command).passed
     return compensations.resume_obstacle(task, start, goes_forward=command.goes_forward, past=past)
-
-
-def _former_obstacle(task: Task, start: Step | None, command: Retry) -> str | None:
-    if start is not None:
-        reason = command.goes_forward and compensations.former_forward_obstacle(task, start)
-        return f"task {task.id} cannot go forward, because {reason}" if reason else None
-    is_undone = command.is_resume and compensations.has_compensated(task)
-    return f"task {task.id} has compensated, so it cannot go on" if is_undone else None
 
 
 def start_of(task: Task, command: Retry) -> Step | None:

@@ -17,9 +17,9 @@ from quorate.cluster.state_machine.archive.block_filter import BlockFilter
 from quorate.cluster.state_machine.archive.prefilter import Prefilter
 from quorate.cluster.state_machine.archive.records import DEAD, Archive, Block
 from quorate.cluster.state_machine.archive.search import Search
+from quorate.cluster.state_machine.former_rules.former_error_filter import FormerErrorFilter
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
-from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,

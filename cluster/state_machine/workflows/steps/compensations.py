@@ -130,16 +130,6 @@ def resume_obstacle(
     )
 
 
-def former_forward_obstacle(task: Task, start: Step) -> str | None:
-    """Why a resume before `SAFE_RESUME_FROM` cannot go forward from *start*; None if it can."""
-    steps = steps_of(task) or Steps(0)
-    lost = step_losses.unfinished_steps(steps, start)
-    if CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost:
-        return f"it was cancelled before {start.name!r}"
-    failed = [step for step in lost if step.kind is not StepKind.SLEEP and not step.compensates]
-    return _undone(task) or _compensates_again(start, lost, failed)
-
-
 def forward_step(task: Task, past: Sequence[Step] = ()) -> Step | None:
     """The step from which a resume can go forward, if a plain one would not."""
     steps = steps_of(task) or Steps(0)
@@ -264,14 +254,14 @@ def _forward_obstacle(task: Task, start: Step, past: Sequence[Step]) -> str | No
     has_met_cancel = start.position >= cancel.position if cancel else task.status is not FAILED
     is_done = start.status is StepStatus.COMPLETED and not (has_met_cancel or start in past)
     if is_done and not start.name.startswith((TIMEOUT_PREFIX, BEGUN_PREFIX)):
-        return _undone(task, past) or "that step has completed"
+        return why_undone(task, past) or "that step has completed"
     lost = step_losses.resumed_steps(task, start, goes_forward=True)
     failed = [step for step in lost if step.kind is not StepKind.SLEEP or step is start]
     failed = [step for step in failed if not undoes(step)]
-    return _undone(task, past) or _compensates_again(start, lost, failed)
+    return why_undone(task, past) or why_compensates_again(start, lost, failed)
 
 
-def _undone(task: Task, past: Sequence[Step] = ()) -> str | None:
+def why_undone(task: Task, past: Sequence[Step] = ()) -> str | None:
     """Why some work of *task* may have been undone, if the compensations in *past* did nothing."""
     steps = steps_of(task) or Steps(0)
     if task.spec.plain.replay < THIRD_REPLAY:
@@ -283,7 +273,7 @@ def _undone(task: Task, past: Sequence[Step] = ()) -> str | None:
     return None
 
 
-def _compensates_again(start: Step, lost: list[Step], failed: list[Step]) -> str | None:
+def why_compensates_again(start: Step, lost: list[Step], failed: list[Step]) -> str | None:
     if not failed and any(step.compensates == AFTER_FAILURE for step in lost):
         return f"no step from {start.name!r} on has failed, so it would compensate again"
     return None

@@ -5,9 +5,10 @@ import pytest
 from quorate.base.values.frozen_texts import StepFailure
 from quorate.base.values.rule_versions import INNERMOST_ERRORS_FROM
 from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.former_rules.former_error_filter import FormerErrorFilter
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
-from quorate.cluster.state_machine.records.error_filters import ErrorFilter, FormerErrorFilter
+from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.workflows.functions import FunctionDriver, raised

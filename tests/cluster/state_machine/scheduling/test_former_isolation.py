@@ -5,9 +5,9 @@ import pytest
 from quorate.base.values.rule_versions import SUSPECTS_FROM
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
+from quorate.cluster.state_machine.former_rules import former_isolation
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.records.settings import LimitSettings
-from quorate.cluster.state_machine.scheduling import former_isolation
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Heartbeat,

@@ -7,10 +7,10 @@ import pytest
 
 from quorate.base.values.payloads import JSON, MSGPACK
 from quorate.cluster.state_machine.commands import Refusal
+from quorate.cluster.state_machine.former_rules.former_error_filter import FormerErrorFilter
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
-from quorate.cluster.state_machine.records.error_filters import FormerErrorFilter
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.archive.test_equivalence import listed

@@ -1,0 +1,29 @@
+"""Which resumes the rules before `SAFE_RESUME_FROM` refuse. It changes nothing."""
+
+from __future__ import annotations
+
+from quorate.base.values.step_values import CANCEL, StepKind
+from quorate.cluster.state_machine.records.steps import Step, Steps
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows.steps import compensations, step_losses
+
+
+def obstacle(task: Task, start: Step | None, command: Retry) -> str | None:
+    """Why *command* cannot resume *task* from *start*; None if it can."""
+    if start is not None:
+        reason = command.goes_forward and _forward_obstacle(task, start)
+        return f"task {task.id} cannot go forward, because {reason}" if reason else None
+    is_undone = command.is_resume and compensations.has_compensated(task)
+    return f"task {task.id} has compensated, so it cannot go on" if is_undone else None
+
+
+def _forward_obstacle(task: Task, start: Step) -> str | None:
+    """Why a resume cannot go forward from *start*; None if it can."""
+    steps = steps_of(task) or Steps(0)
+    lost = step_losses.unfinished_steps(steps, start)
+    if CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost:
+        return f"it was cancelled before {start.name!r}"
+    failed = [step for step in lost if step.kind is not StepKind.SLEEP and not step.compensates]
+    undone = compensations.why_undone(task)
+    return undone or compensations.why_compensates_again(start, lost, failed)
