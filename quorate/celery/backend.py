@@ -6,8 +6,10 @@ this module also wraps the check for failed parents in Celery's `AsyncResult`.
 
 from __future__ import annotations
 
+import io
 import logging
 import math
+import pickle
 import sys
 import time
 from collections import defaultdict
@@ -22,9 +24,10 @@ from celery.backends.base import KeyValueStoreBackend
 from celery.result import AsyncResult, GroupResult, ResultSet, allow_join_result
 from celery.utils.functional import _regen
 from celery.utils.serialization import UnpickleableExceptionWrapper
-from kombu.exceptions import KombuError
+from kombu.exceptions import DecodeError, KombuError
 from kombu.utils.compat import detect_environment
 
+from quorate.base import errors
 from quorate.celery.address import parse_address, valid_name
 from quorate.celery.chords import Chord
 from quorate.celery.forgetting import delete_tasks
@@ -70,6 +73,8 @@ class Backend(KeyValueStoreBackend):
 
     def prepare_exception(self, exc: BaseException, serializer: str | None = None) -> Any:
         """Celery stores the `repr` of the exception's arguments, which may show a request."""
+        if type(exc).__module__ == errors.__name__:
+            serializer = "json"  # A pickle would name a module that Quorate 0.10.0 lacks.
         prepared = super().prepare_exception(exc, serializer)
         if isinstance(prepared, dict):
             prepared = run_secrets.get().scrub_value(prepared)
@@ -79,6 +84,16 @@ class Backend(KeyValueStoreBackend):
 
     def exception_to_python(self, exc: Any) -> Any:
         return super().exception_to_python(_with_module(exc, current_name))
+
+    def decode(self, payload: Any) -> Any:
+        """A pickle from an earlier release may name one of our modules that has moved since."""
+        try:
+            return super().decode(payload)
+        except DecodeError:  # Celery raises another error if it does not accept pickles.
+            if self.serializer == "pickle":
+                with suppress(Exception):
+                    return _RenamingUnpickler(io.BytesIO(payload)).load()
+            raise
 
     # Keys.
 
@@ -276,6 +291,11 @@ class Backend(KeyValueStoreBackend):
     def _join(self, header: Any) -> object:
         with allow_join_result():
             return header.join_native(timeout=self.app.conf.result_chord_join_timeout)
+
+
+class _RenamingUnpickler(pickle.Unpickler):
+    def find_class(self, module: str, name: str) -> Any:
+        return super().find_class(current_name(module), name)
 
 
 def _with_module(stored: Any, rename: Callable[[str], str]) -> Any:

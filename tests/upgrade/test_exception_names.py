@@ -1,7 +1,10 @@
 """Modules have moved since 0.6.0, but the stored names of our exceptions are the same."""
 
+import pickle
+
 import pytest
 from celery import Celery
+from kombu.exceptions import ContentDisallowed
 
 from quorate import Client, GiveUp
 from quorate.base import errors
@@ -42,6 +45,30 @@ def test_celery_stores_and_reads_our_exceptions_under_their_released_names():
 
     assert f"{stored['exc_module']}.{stored['exc_type']}" == STORED[0]
     assert type(backend.exception_to_python(stored)) is GiveUp
+
+
+def backend_for_pickles(accepted="pickle"):
+    app = Celery(backend="quorate://127.0.0.1:1", set_as_current=False)
+    app.conf.update(result_serializer="pickle", accept_content=[accepted])
+    return app.backend
+
+
+def test_celery_reads_the_pickle_of_an_error_that_has_moved_only_if_it_accepts_pickles():
+    pickled = pickle.dumps(errors.NoQuorum("no leader"), protocol=2)
+    released = pickled.replace(b"quorate.base.errors", b"quorate.cluster.errors")
+
+    assert repr(backend_for_pickles().decode(released)) == "NoQuorum('no leader')"
+    with pytest.raises(ContentDisallowed):
+        backend_for_pickles(accepted="json").decode(released)
+
+
+def test_celery_pickles_no_module_that_the_last_release_lacks():
+    backend = backend_for_pickles()
+
+    stored = backend.encode(backend.prepare_exception(errors.NoQuorum("no leader")))
+
+    assert b"quorate.base" not in stored
+    assert repr(backend.exception_to_python(backend.decode(stored))) == "NoQuorum('no leader')"
 
 
 @pytest.mark.parametrize(
