@@ -58,7 +58,7 @@ LIMITS = {
         "body with a batch of tasks or steps": "gateway.server.bodies:BODY_BYTES_MAX",
         "streamed body with a large value": "gateway.server.bodies:STREAMED_BYTES_MAX",
         "any other body, without whitespace and escapes": "gateway.routing.calls:CONTENT_BYTES_MAX",
-        "`submit -`, or a line or an array of `--batch`": "node.commands.records:TEXT_BYTES_MAX",
+        "`submit -`, or a line or an array of `--batch`": "cli.commands.records:TEXT_BYTES_MAX",
         "levels of nesting": "protocol.wire.encoding:DEPTH_MAX",
         "time to send a body or a WebSocket message": "gateway.server.bodies:BODY_SECONDS_MAX",
         "a node's memory for bodies and messages": "gateway.server.bodies:HELD_BYTES_MAX",
