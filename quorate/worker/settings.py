@@ -80,7 +80,7 @@ def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings
     return Description(
         name=settings.name,
         slots=SLOTS if settings.slots is None else settings.slots,
-        async_types=_async_types(handlers) if settings.slots is None else (),
+        async_types=async_types(handlers) if settings.slots is None else (),
         queues=tuple(queues_of(handlers) if settings.queues is None else settings.queues),
         types=tuple(sorted(handlers)),
         tags=tuple(settings.tags),
@@ -93,7 +93,7 @@ def describe(handlers: Mapping[str, Handler[..., Any]], settings: WorkerSettings
     )
 
 
-def _async_types(handlers: Mapping[str, Handler[..., Any]]) -> tuple[str, ...]:
+def async_types(handlers: Mapping[str, Handler[..., Any]]) -> tuple[str, ...]:
     """The types whose runs need nothing but the event loop."""
     return tuple(
         type_

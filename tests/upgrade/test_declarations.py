@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from contextlib import contextmanager
 from subprocess import PIPE, STDOUT, Popen
@@ -83,3 +84,41 @@ async def test_what_the_released_command_has_applied_stays_its_own(
     async with Client(cluster.urls) as client:
         (stored,) = await client.schedules()
     assert (stored["cron"], stored["owners"]) == ("@yearly", ["shop"])
+
+
+BREAKS = """
+from quorate import Queue, schedule, task
+
+@schedule("@yearly", catch_up="all")
+@task(queue=Queue("images", max_concurrency=1), max_attempts=1)
+def report(): pass
+
+@task
+async def fetch(): pass
+"""
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+async def test_a_check_names_the_breaks_only_before_the_upgrade(
+    start_cluster, released_root, run, tmp_path, is_released
+):
+    node_program = program(released_root if is_released else REPOSITORY)
+    cluster = await start_cluster(nodes=1, workers=0, node_program=node_program)
+    async with Client(cluster.urls) as client:
+        await client.call("set_queue", {"name": "images", "max_concurrency": 5})
+    (tmp_path / "shop.py").write_text(BREAKS)
+
+    with run(REPOSITORY, cluster.urls[0], "check", "shop", "--json") as checking:
+        findings = json.loads(checking.stdout.read())["findings"]
+        assert checking.wait() == 0
+
+    found = sorted(
+        (each["of"], *each["examples"]) for each in findings if each["kind"] == "upgrade"
+    )
+    assert found == is_released * [
+        ("cluster", "UPGRADING.md"),
+        ("handler", "shop.fetch"),
+        ("handler", "shop.report"),
+        ("queue", "images"),
+        ("schedule", "shop.report"),
+    ]

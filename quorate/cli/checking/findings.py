@@ -13,7 +13,7 @@ GROUPS_MAX = 20  # For each kind and task type. Further findings share one more 
 TEXT_CHARACTERS_MAX = 600
 
 Level = Literal["problem", "unchecked", "note"]
-Subject = Literal["task", "schedule", "queue"]
+Subject = Literal["task", "schedule", "queue", "limit", "handler", "cluster"]
 Kind = Literal[
     "no_handler",
     "misfit",
@@ -30,6 +30,7 @@ Kind = Literal[
     "other_queue",
     "needs_apply",
     "new_schedule",
+    "upgrade",
 ]
 LEVELS: dict[Kind, Level] = {
     "no_handler": "problem",
@@ -47,6 +48,7 @@ LEVELS: dict[Kind, Level] = {
     "other_queue": "note",
     "needs_apply": "note",
     "new_schedule": "note",
+    "upgrade": "note",
 }
 
 # A check does not know the former code, so each remedy names the change that it is for.

@@ -21,6 +21,7 @@ from quorate.cli.checking.leftovers import Leftovers
 from quorate.cli.checking.local_run import Program
 from quorate.cli.checking.retried_children import judge_children
 from quorate.cli.checking.saved_tasks import is_large, may_be_workflow, read_rest
+from quorate.cli.checking.upgrade_breaks import add_breaks
 from quorate.client.client import Client
 from quorate.client.declarations import Queue, name_of
 from quorate.client.errors import RequestRefused, TaskUnknown
@@ -94,6 +95,7 @@ class Survey:
         self._count(queues)
         self._check_queue_names(queues, schedules)
         self._check_schedules(schedules)
+        await add_breaks(self.findings, self._client, self._program.handlers, self._modules)
         chosen_queues = dict.fromkeys(self._queues or [""])  # "" stands for all queues.
         try:
             async with asyncio.TaskGroup() as group:

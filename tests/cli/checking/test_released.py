@@ -20,7 +20,7 @@ async def test_unchanged_code_gives_no_finding(way, tmp_path):
     async with reopening(way, FIXTURE, WRITTEN, tmp_path / "data") as client:
         survey = await checked(client, workflows_of_0_3_0, with_failed=True)
 
-    assert survey.findings.groups() == []
+    assert {group.kind for group in survey.findings.groups()} <= {"upgrade"}  # For old rules.
     assert survey.counts["workflows"] == len(WRITTEN["ids"])
 
 
