@@ -40,7 +40,7 @@ def _child_ids_change(original: Any, *args: Any) -> Any:
 
 # Compensations.
 
-skip_bug(compensations, "_undone", "undone-goes-forward", "what was undone starts over", "sagas")
+skip_bug(compensations, "why_undone", "undone-goes-forward", "what was undone starts over", "sagas")
 
 
 @bug_in(compensations, "resume_obstacle", "undoing-cut-short", "a compensation ends first", "sagas")

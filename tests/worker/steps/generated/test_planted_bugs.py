@@ -269,7 +269,7 @@ def take_back_all_failures(real, state, task, _passed):
 # For each rule: the patch that switches it off, and what goes wrong.
 RULES_OF_SETTLING = {
     "a given step does not run": ((settling, "_give", returning(None)), "charged twice"),
-    "each compensation is named": ((compensations, "_undone", pass_all), "not charged"),
+    "each compensation is named": ((compensations, "why_undone", pass_all), "not charged"),
     "only the last steps are taken back": (
         (settling, "take_back", take_back_all_failures), "not charged",
     ),
