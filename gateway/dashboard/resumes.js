@@ -161,7 +161,7 @@ async function chooseStep(group) {
 		],
 		choice: {
 			name: "from",
-			legend: "The first step that was undone, or an earlier one that made its key",
+			legend: "The first step that was undone, or an earlier one that made any undone step's key",
 			options,
 		},
 		verb: "Continue",

@@ -64,8 +64,8 @@ _OF_CANCELLED = (
 )
 _FINISHES = "A workflow that has begun to compensate finishes that, and does not go forward."
 _OF_CHILDREN = (
-    "A child that has compensated does not go forward, and may stop its parent. If its work is"
-    " still wanted, preview its own resume."
+    "A child that has begun to compensate FINISHES THAT, DOES NOT GO FORWARD, and may stop its"
+    " parent. If its work is still wanted, preview its own resume first."
 )
 _ALONE = (
     "A child has completed alone, but its parent still gets its failure. Give its step a result."
@@ -252,7 +252,7 @@ class Survey:
             _NEW_KEYS: not (is_plain or goes_forward),
             _FORWARD: goes_forward and task.steps.unfinished,
             _FINISHES: is_plain and task.group and not (task.cancel or self._retry.past),
-            _OF_CHILDREN: any(one.has_compensated and one.action == "resume" for one in relatives),
+            _OF_CHILDREN: any(one.has_begun and one.action == "resume" for one in relatives),
             _ALONE: any((one.status, one.action) == ("completed", "stay") for one in relatives),
         }
         return [text for text, is_so in applies.items() if is_so]

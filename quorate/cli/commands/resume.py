@@ -44,7 +44,8 @@ _CHILD_COLUMNS = ("id", "type", "status", "action", "step")
 _CHILDREN_MAX = 20
 _WHICH_STEP = (
     "For STEP, name the first step that the compensations have undone, or an earlier one that made"
-    " its key. A key from your own data never changes, so for that, submit a task with another key."
+    " any undone step's key. A key from your own data never changes, so for that, submit a task"
+    " with another key."
 )
 
 

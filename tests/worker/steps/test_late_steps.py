@@ -99,6 +99,8 @@ def test_a_failed_refund_under_a_cancelled_parent_is_listed_and_finished(shop):
     listed = shop.run("errors")
     assert child["id"] in listed.stdout
     assert "quorate resume ID --alone" in listed.stderr
+    preview = shop.run("resume", handle.id, "--from", "cancel", "--dry-run").stdout
+    assert "A child that has begun to compensate FINISHES THAT" in preview
     shop.run("resume", child["id"], "--alone")
     assert shop.client.handle(child["id"]).ended(timeout=30)["status"] == "cancelled"
     assert (len(refunds), shop.client.error_groups(children=True)["groups"]) == (2, [])

@@ -322,7 +322,7 @@ def test_the_advice_to_start_over_leads_to_another_key(quorate_cluster, page, co
         ran = command_line.run("resume", handle.id, *words, QUORATE_URL=quorate_cluster.url)
         return ran.stdout + ran.stderr
 
-    assert "or an earlier one that made its key" in resume("--dry-run")
+    assert "or an earlier one that made any undone step's key" in resume("--dry-run")
     assert "OR FROM YOUR OWN DATA" in resume("--from", "charge", "--new-keys", "--dry-run")
     resume("--from", "payment", "--new-keys")
     settle(quorate_cluster)

@@ -44,8 +44,8 @@ def test_only_the_final_failure_of_a_function_is_compensated(cluster, trail):
 
     assert handle.task()["error"] == (
         "StepFailed: step 'charge#1' failed: declined. To start over, use `quorate resume ID --from"
-        " STEP --new-keys` with the first step that was undone, or an earlier one that made its"
-        " key. If nothing was undone, that could"
+        " STEP --new-keys` with the first step that was undone, or an earlier one that made any"
+        " undone step's key. If nothing was undone, that could"
         " repeat a payment, so go forward instead: `quorate resume ID --from 'charge#1'`, with"
         " `--past STEP` for each compensation that has completed"
     )

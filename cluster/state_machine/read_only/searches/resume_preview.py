@@ -88,7 +88,7 @@ class Relative(NamedTuple):
     action: Literal["resume", "rerun", "replace", "stay"]
     status: str = "gone"  # That of the task, or `erased` or `hidden`.
     type: str | None = None
-    has_compensated: bool = False
+    has_begun: bool = False  # Whether it has ended with compensations, finished or not.
     may_rerun: bool = True  # False if a person has cancelled one of its descendants.
 
 
@@ -355,7 +355,7 @@ def _described(one: Relative, task: Task) -> Relative:
         action="stay" if one.action == "resume" and not goes_on else one.action,
         status=task.status,
         type=task.spec.type,
-        has_compensated=compensations.has_compensated(task),
+        has_begun=compensations.has_begun(task),
     )
 
 

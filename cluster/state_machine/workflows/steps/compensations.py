@@ -97,8 +97,8 @@ def resume_obstacle(
     """Why a resume of *task* is refused, and what to do instead; None if it is not."""
     steps, command = steps_of(task) or Steps(0), f"quorate resume {task.id}"
     start_over = (
-        "To start over, name the first step that was undone, or an earlier one that made its key:"
-        f" {command} --from STEP --new-keys"
+        "To start over, name the first step that was undone, or an earlier one that made any undone"
+        f" step's key: {command} --from STEP --new-keys"
     )
     if start is None:
         is_over = task.status is TaskStatus.CANCELLED and not owes_steps(task)

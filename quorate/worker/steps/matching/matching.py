@@ -186,8 +186,8 @@ class Matching:
             f"an earlier run began to compensate with the step {first!r}, and this run would go on"
             f" as if it had not. Check that the compensation is whole: its last step, {last!r}, has"
             f" {how}. Then use `quorate resume ID --from STEP --new-keys` with the first step that"
-            " was undone, or an earlier one that made its key. If nothing was undone, go forward"
-            " instead, as `quorate resume ID --dry-run` shows, and make that step inside"
+            " was undone, or an earlier one that made any undone step's key. If nothing was undone,"
+            " go forward instead, as `quorate resume ID --dry-run` shows, and make that step inside"
             " `with context.compensating(False):`"
         )
 

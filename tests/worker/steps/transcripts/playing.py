@@ -44,7 +44,7 @@ _TESTS, _RECORDED_TESTS = "tests.worker.", "tests.node.worker."
 # The advice in errors is no behaviour. These patterns lead to the recorded words.
 _RECORDED_ADVICE = {
     " --new-keys": "",
-    ", or an earlier one that made its key": "",
+    ", or an earlier one that made any undone step's key": "",
     r"\. If nothing was undone, that could [^`]*`quorate resume ID --from ('timeout:[^']+')`"
     "[^.]*? has completed": r", or \1 if none was",
     r"\. (If nothing was undone, that could|To try this compensation) .*? that has completed": (
