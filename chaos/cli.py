@@ -13,7 +13,7 @@ from difflib import get_close_matches
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
@@ -24,12 +24,13 @@ from quorate.chaos.simulation.campaign import RunSettings, Tally, reports, seeds
 from quorate.chaos.simulation.campaign import shrink as smaller
 from quorate.chaos.simulation.faults.crash_points import CRASH
 from quorate.chaos.simulation.faults.wording import in_words
-from quorate.chaos.simulation.plan import ORDINARY, Plan
+from quorate.chaos.simulation.plan import ORDINARY, Plan, is_setting
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
 from quorate.chaos.simulation.replay.page import last_logs, page
 from quorate.chaos.simulation.replay.recording import Recording
 from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulate
 from quorate.chaos.simulation.trace import Narrator, Recorder
+from quorate.chaos.simulation.workloads.catalogue import WORKLOADS, load_workloads
 from quorate.chaos.soak.commands import soak_command
 from quorate.cli.commands.options import FILE, SECONDS_MAX, Number
 from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text
@@ -39,14 +40,49 @@ MINUTES_MAX = SECONDS_MAX // 60
 SEARCHED_SEEDS = 100  # Enough seeds to find every planted bug.
 COURSE_GROUPS = ("raft", "replica")  # These planted bugs are listed first.
 DRAWN_SECONDS = 1.0  # Without --since, `replay --svg` draws the run's last second.
+NEEDS_CLONE = (
+    "The profiles, planted bugs and plans of single features need a clone of Quorate's "
+    "repository: run the command there, with `--workloads tests.workloads`."
+)
 
+
+class _Profile(click.Choice):  # type: ignore[type-arg] # It is not generic in Click 8.1.
+    """The name of a profile. The help lists only those of the core."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        names = [ORDINARY, *sorted(PROFILES)]
+        if value not in names:
+            self.fail(f"{value!r} is not one of {', '.join(names)}.{_clone_advice()}", param, ctx)
+        return str(value)
+
+
+def _load_workloads(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str | None:
+    if name is None:
+        return None
+    try:
+        load_workloads(name)
+    except ImportError as error:
+        raise click.BadParameter(f"{error}.{_clone_advice()}") from None
+    return name
+
+
+def _clone_advice() -> str:
+    return "" if WORKLOADS else f" {NEEDS_CLONE}"
+
+
+# It is eager, because the other options may name what the workloads add.
+_workloads = click.option(
+    "--workloads", metavar="PACKAGE", callback=_load_workloads, is_eager=True,
+    help="Add the clients, checks, profiles and planted bugs of this package. A clone of Quorate "
+    "has those of single features, such as workflows, in `tests.workloads`.",
+)  # fmt: skip
 _nodes = click.option(
     "--nodes",
     type=click.IntRange(1, 9),
     help="Number of nodes; by default the seed chooses 1, 3 or 5.",
 )
 _profile = click.option(
-    "--profile", "--theme", "profile", type=click.Choice([ORDINARY, *sorted(PROFILES)]),
+    "--profile", "--theme", "profile", type=_Profile([ORDINARY, *sorted(PROFILES)]),
     help="Kind of workload and faults; by default the planted bug or the seed chooses.",
 )  # fmt: skip
 _bug = click.option(
@@ -85,6 +121,7 @@ chaos.add_command(grade)
 @_nodes
 @_profile
 @_bug
+@_workloads
 @click.option("--jobs", type=click.IntRange(1, 64), default=1, show_default=True,
               help="Number of processes.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object at the end.")
@@ -95,6 +132,7 @@ def simulate_seeds(
     nodes: int | None,
     profile: str | None,
     bug: str | None,
+    workloads: str | None,
     jobs: int,
     *,
     as_json: bool,
@@ -113,7 +151,7 @@ def simulate_seeds(
     if (seeds is None) == (minutes is None) and not is_search:
         raise click.UsageError("give either --seeds N or --minutes M")
     _check_bug(bug)
-    settings = RunSettings(nodes, profile, bug)
+    settings = RunSettings(nodes, profile, bug, workloads)
     began = time.monotonic()
     until = float("inf") if minutes is None else began + minutes * 60
     tally = Tally()
@@ -161,8 +199,9 @@ def _print_summary(
 @click.option("--seeds", type=click.IntRange(min=1), default=SEARCHED_SEEDS, show_default=True,
               help="Maximum number of seeds per bug.")  # fmt: skip
 @click.option("--first-seed", type=int, default=0, show_default=True, help="The first seed.")
+@_workloads
 @click.argument("names", nargs=-1)
-def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
+def hunt(seeds: int, first_seed: int, workloads: str | None, names: tuple[str, ...]) -> int:
     """Run the simulation with each planted bug, and count the seeds until a checker finds it.
 
     NAMES selects the bugs, by default all. The command prints one JSON object per bug.
@@ -172,7 +211,11 @@ def hunt(seeds: int, first_seed: int, names: tuple[str, ...]) -> int:
     missed = 0
     for name in names or sorted(bugs()):
         caught = seeds_until_caught(
-            name, first_seed=first_seed, seeds_max=seeds, on_seed=partial(_show_seed, name)
+            name,
+            first_seed=first_seed,
+            seeds_max=seeds,
+            workloads=workloads,
+            on_seed=partial(_show_seed, name),
         )
         echo_progress("", is_last=True)
         echo(json.dumps(caught | {"removes": bugs()[name].removes}))
@@ -190,6 +233,7 @@ def _show_seed(bug: str, seed: int) -> None:
 @_nodes
 @_profile
 @_bug
+@_workloads
 @_plan
 @click.option("--html", type=FILE,
               help="Write a page in which you step through the nodes' logs.")  # fmt: skip
@@ -204,6 +248,7 @@ def replay(
     nodes: int | None,
     profile: str | None,
     bug: str | None,
+    workloads: str | None,
     plan_file: BinaryIO | None,
     html: Path | None,
     svg: Path | None,
@@ -212,7 +257,7 @@ def replay(
 ) -> int:
     """Simulate one seed again and print what happens."""
     _check_bug(bug)
-    settings = RunSettings(nodes, profile, bug)
+    settings = RunSettings(nodes, profile, bug, workloads)
     plan = _load_plan(seed, settings, plan_file)
     for option, file in (("--html", html), ("--svg", svg)):
         if file is not None:
@@ -246,6 +291,7 @@ def replay(
 @_nodes
 @_profile
 @_bug
+@_workloads
 @_plan
 @click.option("--tries", type=click.IntRange(min=1), default=200, show_default=True,
               help="Maximum number of simulations.")  # fmt: skip
@@ -256,6 +302,7 @@ def shrink(
     nodes: int | None,
     profile: str | None,
     bug: str | None,
+    workloads: str | None,
     plan_file: BinaryIO | None,
     tries: int,
     out: Path | None,
@@ -266,7 +313,7 @@ def shrink(
     in a file that `replay --plan` reads.
     """
     _check_bug(bug)
-    settings = RunSettings(nodes, profile, bug)
+    settings = RunSettings(nodes, profile, bug, workloads)
     plan = _load_plan(seed, settings, plan_file)
     target = writable_path(out, default=f"seed-{seed}.json", option="--out")
     first = simulate(plan, bug=bug)
@@ -290,7 +337,8 @@ def shrink(
     echo(f"reduced {len(plan.faults)} faults to {len(shrunk.faults)}; still broken: {rule}")
     for fault in shrunk.faults:
         echo(f"  {fault.at:.3f} s {in_words(fault, leader='the leader')}")
-    echo(f"  {_format_command('replay', seed, RunSettings(bug=bug))} --plan {target}")
+    command = _format_command("replay", seed, RunSettings(bug=bug, workloads=workloads))
+    echo(f"  {command} --plan {target}")
     return BROKEN
 
 
@@ -302,7 +350,12 @@ def _load_plan(seed: int, settings: RunSettings, plan_file: BinaryIO | None) -> 
     if plan_file is None:
         return settings.plan(seed)
     try:
-        return Plan.from_json(json.loads(plan_file.read()))
+        content = json.loads(plan_file.read())
+        if unknown := [name for name in dict(content) if not is_setting(name)]:
+            raise click.UsageError(
+                f"{plan_file.name} has the unknown setting {unknown[0]!r:.200}.{_clone_advice()}"
+            )
+        return Plan.from_json(content)
     except (ValueError, LookupError, TypeError) as error:
         raise click.UsageError(
             f"{plan_file.name} is not a plan that `chaos shrink` has written: {error!r:.200}"
@@ -314,13 +367,16 @@ def _check_bug(name: str | None) -> None:
         similar = "".join(f" Did you mean {match}?" for match in get_close_matches(name, bugs(), 1))
         raise click.UsageError(
             f"unknown bug {name!r}; `chaos simulate --bug list` lists all.{similar}"
+            f"{_clone_advice()}"
         )
 
 
 def _list_bugs(chosen: str) -> int:
     groups = dict.fromkeys([*COURSE_GROUPS, *sorted(bug.group for bug in bugs().values())])
     if chosen and chosen not in groups:
-        raise click.UsageError(f"--bug: unknown group {chosen!r}; choose from {', '.join(groups)}")
+        raise click.UsageError(
+            f"--bug: unknown group {chosen!r}; choose from {', '.join(groups)}.{_clone_advice()}"
+        )
     for group in [chosen] if chosen else groups:
         group_bugs = [bug for bug in bugs().values() if bug.group == group]
         echo_heading(f"{group}:")

@@ -26,13 +26,14 @@ from itertools import cycle
 from pathlib import Path
 from typing import NamedTuple
 
-from quorate.chaos.simulation.plan import draw
+from quorate.chaos.simulation.campaign import RunSettings
 from tests.orphans import adopt_orphans, end_orphans
 
 ROOT = Path(__file__).resolve().parents[1]
 QUORATE = str(Path(sys.executable).with_name("quorate"))
 PYTEST = (sys.executable, "-m", "pytest", "--quiet", "-p", "no:cacheprovider")
 FOLDER = "{folder}"  # In a command, this stands for the folder of the job.
+WORKLOADS = "quorate.chaos.simulation.workloads"
 SEEDS = 10**9
 SIMULATED_SEEDS = 40  # In one job.
 SOAK_MINUTES = 2
@@ -82,7 +83,8 @@ def simulations(dice: random.Random) -> Iterator[Job]:
     while True:
         seed = dice.randrange(SEEDS)
         options = f"--first-seed {seed} --seeds {SIMULATED_SEEDS} --jobs {os.cpu_count()}"
-        yield Job(f"seeds from {seed}", (QUORATE, "chaos", "simulate", *options.split()))
+        command = (QUORATE, "chaos", "simulate", "--workloads", WORKLOADS, *options.split())
+        yield Job(f"seeds from {seed}", command)
 
 
 def soaks(dice: random.Random) -> Iterator[Job]:
@@ -237,8 +239,10 @@ def _keep_plans(folder: Path) -> list[str]:
     commands = []
     for seed in re.findall(r"^seed (\d+): broken$", output, re.MULTILINE):
         plan = folder / f"seed-{seed}.json"
-        plan.write_text(json.dumps(draw(int(seed)).as_json()) + "\n")
-        commands.append(shlex.join([QUORATE, "chaos", "replay", seed, "--plan", str(plan)]))
+        drawn = RunSettings(workloads=WORKLOADS).plan(int(seed))
+        plan.write_text(json.dumps(drawn.as_json()) + "\n")
+        options = ("--plan", str(plan), "--workloads", WORKLOADS)
+        commands.append(shlex.join([QUORATE, "chaos", "replay", seed, *options]))
     return commands
 
 

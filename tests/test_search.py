@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.simulation.plan import Plan, draw
+from quorate.chaos.simulation.campaign import RunSettings
+from quorate.chaos.simulation.plan import Plan
+from tests.search import WORKLOADS
 
 pytestmark = pytest.mark.integration
 
@@ -52,8 +54,10 @@ def test_a_simulated_run_that_broke_is_kept_as_its_plan(tmp_path):
     search(tmp_path, "echo 'seed 12: broken'; exit 1")
 
     [plan] = tmp_path.glob("*/*/seed-12.json")
-    assert Plan.from_json(json.loads(plan.read_text())) == draw(12)
-    assert f"chaos replay 12 --plan {plan}" in plan.with_name("replay").read_text()
+    drawn = RunSettings(workloads=WORKLOADS).plan(12)
+    assert Plan.from_json(json.loads(plan.read_text())) == drawn
+    command = f"chaos replay 12 --plan {plan} --workloads {WORKLOADS}"
+    assert command in plan.with_name("replay").read_text()
 
 
 def test_a_job_that_does_not_end_is_stopped_with_all_that_it_started(tmp_path):

@@ -3,8 +3,9 @@
 Only experiments and tests use this module. A normal node has no option that plants bugs. Most bugs
 disable one of the node's safeguards, and the experiment shows what goes wrong without it. BUG names
 one of the simulation's bugs or a bug in `LESSONS`, or several with commas between them. The bugs in
-`LESSONS` are not simulated, because they change only the speed or the order of tasks, need real
-processes with separate clocks and memory, or wait for a task of the type `poison`.
+`LESSONS` do not show in the simulation's core, because they change only the speed or the order of
+tasks, need workflows or real processes with separate clocks and memory, or wait for a task of the
+type `poison`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.archiving import removals
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.submitting import adding
-from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.tasks import leases, transitions
 from quorate.cluster.state_machine.tasks.commands import Submit
 
 BUFFER_BYTES = 64 * 1024  # A common buffer size for files.
@@ -127,6 +128,10 @@ def _watchdog_off(stack: ExitStack) -> None:
     replace(stack, Watchdog, "poll", constant(None))
 
 
+def _leases_without_steps(stack: ExitStack) -> None:
+    wrap(stack, leases, "lease_of", lambda original, *args: original(*args)._replace(steps=None))
+
+
 def _lessons(*lessons: tuple[str, str, Patch]) -> Mapping[str, Planted]:
     return {name: Planted(name, removes, patch, None) for name, removes, patch in lessons}
 
@@ -141,6 +146,7 @@ LESSONS = _lessons(
     ("upkeep-raises", "the leader's upkeep never raises", _upkeep_raises),
     ("id-reversed", "every node computes the same from an entry", _id_reversed),
     ("watchdog-off", "the nodes compare their state hashes", _watchdog_off),
+    ("leases-without-steps", "a lease carries the saved steps", _leases_without_steps),
 )
 
 

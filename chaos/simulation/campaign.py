@@ -20,6 +20,7 @@ from quorate.chaos.simulation.bugs.catalogue import bugs
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Report, Verdict, simulate
+from quorate.chaos.simulation.workloads.catalogue import load_workloads
 
 AFTER_SECONDS = 0.5  # How long a shortened plan runs after its last fault.
 GAP_SECONDS_MAX = 2.0  # The longest period without a fault in a shortened plan.
@@ -102,9 +103,12 @@ class RunSettings(NamedTuple):
     nodes: int | None = None
     profile: str | None = None
     bug: str | None = None
+    workloads: str | None = None  # A package for `load_workloads`.
 
     def plan(self, seed: int) -> Plan:
         """Generate the plan for *seed* with these settings."""
+        if self.workloads is not None:
+            load_workloads(self.workloads)  # A campaign's processes start without them.
         needed = None if self.bug is None else bugs()[self.bug].profile
         return draw(seed, nodes=self.nodes, profile=self.profile or needed)
 
@@ -207,6 +211,7 @@ def seeds_until_caught(
     *,
     first_seed: int,
     seeds_max: int,
+    workloads: str | None = None,
     on_seed: Callable[[int], None] = lambda _seed: None,
 ) -> dict[str, Any]:
     """Run seeds until one detects *bug*; return the number of seeds and the violated rule.
@@ -214,7 +219,7 @@ def seeds_until_caught(
     If no seed detects the bug, `seeds` in the result is None. A seed that also fails without the
     bug does not count.
     """
-    settings = RunSettings(profile=bugs()[bug].profile, bug=bug)
+    settings = RunSettings(profile=bugs()[bug].profile, bug=bug, workloads=workloads)
     caught: dict[str, Any] = {"bug": bug, "theme": settings.profile}
     for number in range(seeds_max):
         seed = first_seed + number

@@ -6,24 +6,17 @@ events, and what nodes report and log.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-import msgpack
-
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import NewTask
-from quorate.base.values.payloads import JSON, Stored
-from quorate.base.values.step_values import StepPage
+from quorate.base.values.payloads import Stored
 from quorate.chaos.checkers.accounting import FINAL
-from quorate.chaos.checkers.evidence import Evidence, SeenStep, StepList, Workflows
+from quorate.chaos.checkers.evidence import Evidence
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.chaos.simulation.history import Attempt, History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.cluster import Cluster
-from quorate.chaos.simulation.workloads.messages.invariants import QUEUE as CHAT_QUEUE
-from quorate.chaos.simulation.workloads.workflows.invariants import Change
-from quorate.chaos.simulation.workloads.workflows.programs import DELIVERY
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.machine import StateMachine
@@ -42,7 +35,6 @@ from quorate.cluster.state_machine.tasks.commands import (
 )
 from quorate.cluster.state_machine.tasks.queries import GetStatus
 from quorate.cluster.state_machine.workflows.commands import Signal
-from quorate.cluster.state_machine.workflows.queries import GetSteps
 
 _TYPES = {Outcome.OK: Type.OK, Outcome.FAIL: Type.FAIL}
 _VERBS: dict[type[Command[Any]], str] = {
@@ -63,19 +55,17 @@ def evidence_of(
     history: History,
     events: Sequence[Event],
     probed: Sequence[str],
-    changes: Sequence[Change],
+    bodies: Mapping[Stored, bytes],
 ) -> Evidence:
     """Return the record of a finished run. *probed* names the nodes that had to serve at its end.
 
     A simulated run ends before its queues are drained, so unfinished tasks are no violation.
+    *bodies* has the contents that a query about a task may need.
     """
     observer, attempts = cluster.judge.observer, history.attempts
-    machines = [node.replica.machine for node in cluster.nodes if node.replica is not None]
-    machine = max(machines, key=lambda machine: machine.applied_index, default=None)
+    machine = newest_machine(cluster)
     rows = [row for number, attempt in enumerate(attempts) for row in _rows(number, attempt)]
     rows += _bulk_retries(attempts, events)
-    rows += _reopenings(changes)
-    bodies = cluster.bodies.contents() if changes or cluster.plan.block_rows else {}
     purged = _purged(attempts, events)
     return Evidence(
         rows=rows,
@@ -85,11 +75,16 @@ def evidence_of(
         faults=observer.faults,
         begun_anew=observer.begun_anew,
         final={} if machine is None else _final_statuses(machine, bodies, rows, purged),
-        workflows=_workflows(machine or StateMachine(), bodies, history, changes, events),
         is_drained=False,
         healed=cluster.plan.seconds,
         nodes=probed,
     )
+
+
+def newest_machine(cluster: Cluster) -> StateMachine | None:
+    """The state machine that has applied the most entries, or None if no node runs."""
+    machines = [node.replica.machine for node in cluster.nodes if node.replica is not None]
+    return max(machines, key=lambda machine: machine.applied_index, default=None)
 
 
 def _rows(number: int, attempt: Attempt) -> Iterator[Row]:
@@ -171,16 +166,6 @@ def _bulk_retries(attempts: Sequence[Attempt], events: Sequence[Event]) -> Itera
         ended[event.task_id] = event.status in FINAL
 
 
-def _reopenings(changes: Sequence[Change]) -> Iterator[Row]:
-    """Yield a retry with an unknown outcome for each task that has followed another one's retry."""
-    for change in changes:
-        for task_id, old in change.before.items():
-            is_dependant = old.extras.depends_on and change.is_retried(task_id)
-            if is_dependant or (old.status.is_final and change.reopened(task_id)):
-                tag = f"child-{change.log_index}"
-                yield Row(tag, "retry", {"id": task_id}, tag, 0.0, FOREVER, Type.INFO)
-
-
 def _is_bulk_retry(request: object) -> bool:
     return isinstance(request, RunSchedule) or (
         isinstance(request, ActOnTasks) and request.action in _OF_ENDED_TASKS
@@ -227,79 +212,3 @@ def _final_statuses(
         for task_id, view in views.items()
         if view is not None or task_id not in purged
     }
-
-
-def _workflows(
-    machine: StateMachine,
-    bodies: Mapping[Stored, bytes],
-    history: History,
-    changes: Sequence[Change],
-    events: Sequence[Event],
-) -> Workflows:
-    """What clients and handlers saw of workflows, and the steps that *machine* has at the end."""
-    tasks = {task.id: task for change in changes for task in change.after.values()}
-    lists = [
-        _step_list(read.request.task_id, read.index, read.value)
-        for read in history.attempts
-        if isinstance(read.value, StepPage) and read.value.after is None and not read.value.more
-    ]
-    # The checker knows one `notify` for each id, but a new child may take an id with another one.
-    copies = (task for change in changes for task in change.after.values())
-    mixed = {task.id for task in copies if task.spec.notify != tasks[task.id].spec.notify}
-    parents, deliveries = {}, {}
-    notify: dict[str, Sequence[str] | None] = {}
-    for task in tasks.values():
-        view = machine.answer(GetTask(task.id), bodies)
-        page = machine.answer(GetSteps(task.id), bodies)
-        if view is not None and page is not None:
-            blocked_on = view.blocked_on if view.status == "blocked" else None
-            lists.append(_step_list(task.id, machine.applied_index, page, blocked_on))
-        if task.extras.parent is not None:
-            parents[task.id] = task.extras.parent
-        if task.spec.type == DELIVERY:
-            decode = json.loads if task.spec.content_type == JSON else msgpack.unpackb
-            notice = decode(task.payload)
-            deliveries[task.id] = notice["id"], notice["status"]
-        elif task.id in mixed:
-            notify[task.id] = None
-        elif task.spec.notify is not None:
-            notify[task.id] = task.spec.notify.on
-    return Workflows(
-        calls=history.calls,
-        results=history.results,
-        lists=lists,
-        parents=parents,
-        notify=notify,
-        deliveries=deliveries,
-        recipients=[e.task_id for e in events if e.task_id and e.queue == CHAT_QUEUE],
-        replays={
-            old.lease_token: change.after[old.id].spec.replay
-            for change in changes
-            for old in change.before.values()
-            if old.lease_token is not None and old.id in change.after
-        },
-        not_urgent=_not_urgent(changes),
-    )
-
-
-def _not_urgent(changes: Sequence[Change]) -> frozenset[int]:
-    """The tokens of the leases whose tasks were not urgent."""
-    return frozenset(
-        event.lease_token or 0
-        for change in changes
-        for event in change.events
-        if event.kind == "leased" and event.task_id in change.after
-        if not change.after[event.task_id or ""].spec.is_urgent
-    )
-
-
-def _step_list(
-    task_id: str, index: int, page: StepPage, blocked_on: tuple[str, ...] | None = None
-) -> StepList:
-    steps = []
-    for step in page.steps:
-        result = None if step.result is None else step.result.decode()
-        steps.append(
-            SeenStep(step.name, step.status, result, step.error, step.task_id, step.position)
-        )
-    return StepList(task_id, index, tuple(steps), blocked_on)

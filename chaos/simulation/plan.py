@@ -10,7 +10,6 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from quorate.base.values.step_values import NEWEST_REPLAY, SECOND_REPLAY
-from quorate.chaos.simulation.faults import packs
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.faults.generators import (
     CHANGES,
@@ -22,8 +21,8 @@ from quorate.chaos.simulation.faults.generators import (
 from quorate.chaos.simulation.hosts.clock import Rng, seeded_rng
 from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND
 from quorate.chaos.simulation.profiles.catalogue import ORIGINAL_PROFILES, PROFILES
-from quorate.chaos.simulation.workloads.catalogue import KNOBS
-from quorate.chaos.simulation.workloads.workload import LARGE_BODIES, SMALL_BLOCKS, WorkloadProfile
+from quorate.chaos.simulation.workloads.catalogue import KNOBS, WORKLOADS
+from quorate.chaos.simulation.workloads.workload import WorkloadProfile
 from quorate.cluster.settings import BODY_CACHE_BYTES, COMPARE_SECONDS, ERASE_SECONDS, PACK_BYTES
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.packing import RANGE_BITS
@@ -35,14 +34,9 @@ PROFILED_NODES_MIN = 3  # The fault sequences of profiles need this many nodes.
 ORDINARY = "ordinary"
 # No fault starts before this time, so that the cluster can elect its first leader.
 FIRST_FAULT_SECONDS = 1.0
-# Seeds from this one on draw from all profiles, and add the features below to ordinary plans.
+# Seeds from this one on draw from all profiles, and add more features to ordinary plans.
 # Tests and exercises name lower seeds, so those keep their plans.
 ALL_FEATURES_FROM = 10_000
-WITH_WORKFLOWS = 0.4  # The share of ordinary plans that have workflows.
-WITH_BODIES = 0.3  # The share of ordinary plans that have large bodies and small packs.
-WITH_STORE = 0.2  # The share of ordinary plans that have users of the store.
-WITH_ARCHIVE = 0.2  # The share of ordinary plans that have small archive blocks.
-WITH_ARCHIVE_AND_BODIES = 0.6  # The same, among those that have large bodies.
 UPGRADE_SECONDS = (1.5, 4.0)  # The range of the times at which nodes are upgraded.
 
 
@@ -100,12 +94,13 @@ class Plan:
     maximizers: int = 0  # Clients that draw all sizes up to their limits.
     # The limits of frames, entries and commands are divided by this, so that a run reaches them.
     shrinks: int = 1
+    client_bytes_per_second: float = 0  # The speed of the clients' links. With 0, it has no limit.
     # The settings that workloads declare. In files and profiles they stand beside the fields.
     knobs: Mapping[str, Any] = field(default_factory=KNOBS.copy, hash=False)
 
     def changed(self, **values: Any) -> Plan:
         """A copy with other *values* for some fields or knobs."""
-        knobs = {name: values.pop(name, value) for name, value in self.knobs.items()}
+        knobs = {name: values.pop(name, value) for name, value in {**KNOBS, **self.knobs}.items()}
         return replace(self, **values, knobs=knobs)
 
     @property
@@ -172,39 +167,24 @@ def draw(seed: int, *, nodes: int | None = None, profile: str | None = None) -> 
     rng = seeded_rng(seed, "theme")
     profiles = ORIGINAL_PROFILES if seed < ALL_FEATURES_FROM else sorted(PROFILES)
     drawn_profile = rng.choice(profiles) if rng.random() < PROFILED_SHARE else ORDINARY
-    profile = profile or drawn_profile
+    # Some of the original profiles belong to workloads, which may not be loaded.
+    profile = profile or (drawn_profile if drawn_profile in PROFILES else ORDINARY)
     if profile == ORDINARY or (nodes is not None and nodes < PROFILED_NODES_MIN):
         return _ordinary(plan)
     return _profiled(plan, PROFILES[profile], fixed={} if nodes is None else {"nodes": (nodes,)})
 
 
 def _ordinary(plan: Plan) -> Plan:
-    """Add random features to *plan*, and faults from a random subset of the generators.
-
-    Each feature has its own random generator, so that it does not change the other choices.
-    """
+    """Add random features to *plan*, and faults from a random subset of the generators."""
     rng = seeded_rng(plan.seed, "faults")
     drawn = [generator for generator in GENERATORS if rng.random() < 0.35]
     left_out = rng.choice((CHANGES, LOSSES))
     fault_generators = [generator for generator in drawn if generator not in left_out] or [kill]
     pace = rng.choice((0.3, 1.0, 3.0))
-    schedulers = seeded_rng(plan.seed, "schedulers").choice((0, 0, 1))
-    limiters = seeded_rng(plan.seed, "limiters").choice((0, 0, 1))
-    features = seeded_rng(plan.seed, "workflows")
-    if plan.seed >= ALL_FEATURES_FROM and features.random() < WITH_WORKFLOWS:
-        plan = replace(plan, workflow_users=1, step_workers=2, is_upgraded=features.random() < 0.15)
-    if plan.seed >= ALL_FEATURES_FROM and seeded_rng(plan.seed, "store").random() < WITH_STORE:
-        plan = plan.changed(store_users=2)
-    sizes = seeded_rng(plan.seed, "bodies")
-    if plan.seed >= ALL_FEATURES_FROM and sizes.random() < WITH_BODIES:
-        plan = _shaped(plan, LARGE_BODIES, sizes)
-        fault_generators += [packs.crash, packs.fail_writes if left_out is LOSSES else packs.damage]
-    blocks = seeded_rng(plan.seed, "archive")
-    archive_share = WITH_ARCHIVE_AND_BODIES if plan.body_bytes > 0 else WITH_ARCHIVE
-    if plan.seed >= ALL_FEATURES_FROM and blocks.random() < archive_share:
-        plan = _shaped(plan, SMALL_BLOCKS, blocks)
-    faults = schedule(plan, fault_generators, pace, rng)
-    return plan.changed(schedulers=schedulers, limiters=limiters, faults=faults)
+    for workload in WORKLOADS:
+        plan = workload.ordinary_plan(plan)
+        fault_generators += workload.ordinary_faults(plan, left_out is not LOSSES)
+    return replace(plan, faults=schedule(plan, fault_generators, pace, rng))
 
 
 def _profiled(
@@ -212,14 +192,23 @@ def _profiled(
 ) -> Plan:
     """Apply the settings and faults of *profile* to *plan*. *fixed* overrides those settings."""
     rng = seeded_rng(plan.seed, "faults")
-    plan = _shaped(plan, {**profile.shape, **fixed}, rng)
+    plan = shaped(plan, {**profile.shape, **fixed}, rng)
     pace = rng.uniform(*profile.pace)
     return replace(plan, faults=schedule(plan, profile.fault_generators, pace, rng))
 
 
-def _shaped(plan: Plan, shape: Mapping[str, tuple[Any, ...]], rng: Rng) -> Plan:
-    """Give each setting in *shape* one of its choices, at random."""
-    return plan.changed(**{name: rng.choice(choices) for name, choices in shape.items()})
+def shaped(plan: Plan, shape: Mapping[str, tuple[Any, ...]], rng: Rng) -> Plan:
+    """Give each setting in *shape* one of its choices, at random.
+
+    The knob of a workload that is not loaded is drawn too, so that later choices stay the same.
+    """
+    values = {name: rng.choice(choices) for name, choices in shape.items()}
+    return plan.changed(**{name: values[name] for name in values if is_setting(name)})
+
+
+def is_setting(name: str) -> bool:
+    """Whether *name* is a field of plans, or the knob of a loaded workload."""
+    return name in Plan.__dataclass_fields__ or name in KNOBS
 
 
 def schedule(

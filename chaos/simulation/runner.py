@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import cached_property, partial
+from functools import partial
 from typing import Any
 
 from quorate.base.values.new_task import NewTask
@@ -30,15 +30,12 @@ from quorate.chaos.simulation.evidence import evidence_of
 from quorate.chaos.simulation.history import History, Outcome, RequestKind
 from quorate.chaos.simulation.hosts.clock import World, seeded_rng
 from quorate.chaos.simulation.hosts.cluster import Cluster
-from quorate.chaos.simulation.hosts.node import SCRUB_SECONDS, SimulatedNode
+from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.invariants.history import events_of, judge_history, summary
 from quorate.chaos.simulation.invariants.membership import judge_requests
 from quorate.chaos.simulation.invariants.raft import CHECK_SECONDS, Violation, engine_of
 from quorate.chaos.simulation.plan import Plan
-from quorate.chaos.simulation.workloads.bodies.clients import Archivist
-from quorate.chaos.simulation.workloads.bodies.invariants import BACKED_UP, REWRITTEN, judge_reads
 from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
-from quorate.chaos.simulation.workloads.workflows.invariants import Change, changes_of
 from quorate.cluster import codec
 from quorate.cluster.bodies import manifests, store
 from quorate.cluster.raft import driver, log_replication
@@ -112,7 +109,7 @@ class Simulation:
     """One run of a plan."""
 
     def __init__(self, plan: Plan) -> None:
-        self.plan = plan
+        self.plan = plan = plan.changed()  # It gets the knobs of workloads loaded since.
         self.world = World()
         self.history = History()
         self.cluster = Cluster(self.world, plan)
@@ -132,12 +129,9 @@ class Simulation:
             with self.cluster.crashes.watching():
                 self._inject_faults()
                 self._heal()
-                self._converge()
-                if self.plan.body_bytes:
-                    self._settle_archive()
-                    self._settle_bodies()
-                    self._back_up()
-                    self._converge()
+                self.converge()
+                for workload in WORKLOADS:
+                    workload.settle(self)
         finally:
             self.world.end()
         if not self.judge.violations:
@@ -163,18 +157,16 @@ class Simulation:
     def evidence(self) -> Evidence:
         """Return the record of the finished run, for the checkers of real runs."""
         events = events_of(self.judge.ledger)
-        return evidence_of(self.cluster, self.history, events, self._probed, self.changes)
-
-    @cached_property
-    def changes(self) -> list[Change]:
-        """What each command of the finished run did, if the run has workflows."""
-        knobs = self.plan.knobs
-        has_workflows = self.plan.workflow_users or knobs["breakers"] or knobs["fillers"]
-        return changes_of(self.judge.ledger) if has_workflows else []
+        bodies = {key: body for each in WORKLOADS for key, body in each.bodies(self).items()}
+        evidence = evidence_of(self.cluster, self.history, events, self._probed, bodies)
+        for workload in WORKLOADS:
+            evidence = workload.evidence(self, evidence)
+        return evidence
 
     def _run_checkers(self) -> None:
+        refuses_writes = any(workload.refuses_writes(self.plan) for workload in WORKLOADS)
         for name, verdict in check(self.evidence()).items():
-            if name == "liveness" and (self.plan.disk_quotas or self.plan.knobs["maintainers"]):
+            if name == "liveness" and refuses_writes:
                 continue  # It mistakes refusals for an outage. `_heal` has checked liveness.
             if verdict.status is Status.BROKEN:
                 self.judge.broken(f"the checker '{name}'", verdict.why)
@@ -182,10 +174,8 @@ class Simulation:
     def _findings(self) -> list[tuple[str, str]]:
         changes, requests = self.judge.members.changes(), self.cluster.operator.requests
         attempts = self.history.attempts
-        intact = [node.name for node in self.cluster.nodes if not node.host.disk.originals]
         return [
             *judge_requests(changes, requests),
-            *judge_reads(attempts, intact=set(intact) - self.cluster.bodies.deprived),
             *(finding for workload in WORKLOADS for finding in workload.at_end(self)),
             *judge_history(self.judge.ledger, attempts, seconds=self.world.now),
         ]
@@ -199,7 +189,7 @@ class Simulation:
         self.cluster.start()
         for client in self.clients:
             client.begin()
-        self._run_until(self.plan.seconds)
+        self.run_until(self.plan.seconds)
 
     def _heal(self) -> None:
         """Undo the faults, and require that writes succeed through every node that can start."""
@@ -216,7 +206,7 @@ class Simulation:
             probe.begin()
         deadline = self.cluster.network.busy_until() + LIVENESS_SECONDS
         while self.world.now < deadline and not self.world.is_halted:
-            self._run_until(self.world.now + 0.2)
+            self.run_until(self.world.now + 0.2)
             if all(probe.is_satisfied for probe in probes if self._can_start(probe.nodes[0])):
                 self._probed = [probe.nodes[0].name for probe in probes if probe.is_satisfied]
                 return
@@ -240,7 +230,7 @@ class Simulation:
                 what = operator.requests[-1] if operator.requests else "nothing"
                 self.judge.broken("membership changes finish once faults are healed", f"{what}")
                 break
-            self._run_until(self.world.now + 0.2)
+            self.run_until(self.world.now + 0.2)
         for node in list(self.cluster.nodes):
             if not self.judge.members.include(node.name):
                 self.cluster.retire(node)
@@ -252,9 +242,9 @@ class Simulation:
             if self.world.now >= deadline:
                 late = next(client for client in self.clients if not client.is_done)
                 self.judge.broken(late.promise, f"{late.name} still waits")
-            self._run_until(self.world.now + 0.2)
+            self.run_until(self.world.now + 0.2)
 
-    def _converge(self) -> None:
+    def converge(self) -> None:
         """End the clients, wait until all nodes have applied the whole log, and compare them."""
         for client in self.clients:
             client.end()
@@ -262,7 +252,7 @@ class Simulation:
         backlogs = [node.process.busy_until() for node in self.cluster.living if node.process]
         deadline = max(backlogs, default=self.world.now) + CONVERGENCE_SECONDS
         while self.world.now < deadline and not self.world.is_halted:
-            self._run_until(self.world.now + COMPARISON_SECONDS)
+            self.run_until(self.world.now + COMPARISON_SECONDS)
             engines = [engine_of(node) for node in self.cluster.living]
             for engine in filter(None, engines):
                 engine.want_entries()  # While schedules run, an unwatched follower always lags.
@@ -284,41 +274,6 @@ class Simulation:
         engines = {node.name: engine_of(node) for node in self.cluster.living}
         return {name: None if e is None else e.applied_index for name, e in engines.items()}
 
-    def _settle_archive(self) -> None:
-        """Wait until the leader has replaced the blocks that are outdated now."""
-        bodies, deadline = self.cluster.bodies, self.world.now + LIVENESS_SECONDS
-        outdated = bodies.outdated_blocks()
-        while outdated and not self.world.is_halted:
-            if self.world.now >= deadline:
-                self.judge.broken(REWRITTEN, f"{len(outdated)} blocks still have some")
-            self._run_until(self.world.now + 1.0)
-            outdated &= bodies.outdated_blocks()
-
-    def _settle_bodies(self) -> None:
-        """Wait until the idle nodes have repaired their bodies, and erased the dead ones."""
-        bodies = self.cluster.bodies
-        dead = bodies.dead()
-        self.judge.counters["dead bodies"] = len(dead)
-        deadline = self.world.now + max(self.plan.erase_seconds, 2 * SCRUB_SECONDS)
-        # With tiny packs and ranges, a collection takes about one disk operation for each body.
-        deadline += len(bodies.contents()) * self.plan.sync_seconds[1]
-        for node in self.cluster.living:
-            while not self.world.is_halted and (left := next(bodies.unsettled(node, dead), None)):
-                if self.world.now >= deadline:
-                    self.judge.broken(*left)
-                self._run_until(self.world.now + 1.0)
-
-    def _back_up(self) -> None:
-        """Each node must be able to send a backup."""
-        archivist = self._client(Archivist, "last-archivist")
-        for node in self.cluster.living:
-            backup = archivist.process.start(archivist.back_up(node))
-            while not (backup.done() or self.world.is_halted):
-                self._run_until(self.world.now + COMPARISON_SECONDS)
-            # A fault that restores a disk may stop its node some seconds after the healing.
-            if backup.done() and backup.exception() and node.replica is not None:
-                self.judge.broken(BACKED_UP, f"{node.name} sent none: {backup.exception()!r}")
-
     def _clients(self) -> Iterator[Client]:
         plan = self.plan
         counts: dict[type[Client], int] = {
@@ -331,26 +286,25 @@ class Simulation:
             counts.update(workload.clients(plan))
         for kind, count in counts.items():
             for number in range(1, count + 1):
-                yield self._client(kind, f"{kind.__name__.lower()}{number}")
+                yield self.client(kind, f"{kind.__name__.lower()}{number}")
 
-    def _client(self, kind: type[Any], name: str) -> Any:
+    def client(self, kind: type[Any], name: str) -> Any:
+        """Create a client of this *kind*, without starting it."""
         cluster = self.cluster
         return kind(cluster, name, cluster.nodes, seeded_rng(self.plan.seed, name), self.history)
 
     def _can_start(self, node: SimulatedNode) -> bool:
         return not node.refuses_to_start
 
-    def _run_until(self, moment: float) -> None:
+    def run_until(self, moment: float) -> None:
         """Run until the time *moment*, and check the expensive invariants at regular intervals."""
         while self.world.now < moment and not self.world.is_halted:
             check_at = (self.world.now // CHECK_SECONDS + 1) * CHECK_SECONDS
             self.world.run(min(moment, check_at))
             if self.world.now >= check_at:
                 self.judge.check_nodes()
-                self.cluster.sizes.check(self.cluster.nodes)
-                if self.plan.body_bytes:
-                    for node in self.cluster.nodes:
-                        self.cluster.bodies.check_memory(node, self.world.now)
+                for watcher in self.cluster.watchers:
+                    watcher.check()
 
     def _report(self) -> Report:
         judge = self.judge

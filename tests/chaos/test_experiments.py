@@ -70,7 +70,7 @@ def test_every_bug_that_a_sheet_asks_for_can_be_planted() -> None:
 
     assert wanted
     assert wanted <= {*LESSONS, *bugs()}
-    assert not set(LESSONS) & set(bugs())
+    assert all(bugs().get(name, bug).patch is bug.patch for name, bug in LESSONS.items())
 
 
 @pytest.mark.parametrize("name", LESSONS)

@@ -5,15 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from importlib import import_module
-from pkgutil import walk_packages
+from pkgutil import iter_modules
 
-from quorate.chaos import simulation
+from quorate.chaos.simulation import bugs as core_bugs
 from quorate.chaos.simulation.bugs.patching import PLANTED, Planted
 
-# Importing a module adds its bugs to the catalogue.
-for _module in walk_packages(simulation.__path__, f"{simulation.__name__}."):
-    if ".bugs." in _module.name or _module.name.endswith("bugs"):
-        import_module(_module.name)
+# Importing a module adds its bugs to the catalogue. `load_workloads` adds those of features.
+for _module in iter_modules(core_bugs.__path__, f"{core_bugs.__name__}."):
+    import_module(_module.name)
 
 
 def bugs() -> Mapping[str, Planted]:

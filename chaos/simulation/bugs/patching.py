@@ -27,7 +27,7 @@ class Planted(NamedTuple):
     patch: Patch
     # A workload profile that exposes the bug quickly, or None if runs without a profile find it.
     profile: str | None
-    # The name of its file in `bugs`, or of its folder in `workloads`. Empty outside the catalogue.
+    # The name of its file in `bugs`, or of its workload's folder. Empty outside the catalogue.
     group: str = ""
 
 
@@ -104,8 +104,8 @@ def constant(value: Any) -> Callable[[Any], Any]:
 
 
 def _group_of(patch: Patch) -> str:
-    _package, group, *_ = patch.__module__.removeprefix("quorate.chaos.simulation.").split(".")
-    return group.replace("_", "-")
+    *_, folder, file = patch.__module__.split(".")
+    return (file if folder == "bugs" else folder).replace("_", "-")
 
 
 def _check_interpreted() -> None:

@@ -165,7 +165,7 @@ class Client(Caller):
 
     def _sending_seconds(self, attempt: Attempt) -> float:
         """Queue a command on the client's narrow link, and return how long it takes to leave."""
-        rate, now = float(self.plan.knobs["client_bytes_per_second"]), self.world.now
+        rate, now = self.plan.client_bytes_per_second, self.world.now
         if not rate or not isinstance(attempt.request, Command):
             return 0.0
         self._sent_at = max(self._sent_at, now) + len(pack_command(attempt.request)) / rate

@@ -1,12 +1,13 @@
 """A simulated cluster: its hosts, the faults injected into them, and how they are healed.
 
-This module checks nothing: the checks are in the packages `invariants` and `workloads`.
+This module checks nothing: the checks are in the package `invariants` and in the workloads.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import count
+from typing import TypeVar
 
 from quorate.base.values.rule_versions import OLDEST_SERVED_VERSION
 from quorate.chaos.simulation.clients.cluster_admin import Operator
@@ -20,12 +21,12 @@ from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND, Link, Netwo
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
-from quorate.chaos.simulation.workloads.bodies.invariants import BodyPromises
-from quorate.chaos.simulation.workloads.sizes.invariants import SizePromises
+from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
 
 SUPERVISOR_SECONDS = (0.2, 1.5)  # The delay before a node that exited is restarted.
 
 Direction = tuple[str, str]
+W = TypeVar("W")
 
 
 class Cluster:
@@ -40,8 +41,6 @@ class Cluster:
             Link(plan.latency, plan.bytes_per_second, plan.split),
         )
         self.judge = Judge(world, self.network)
-        self.bodies = BodyPromises(self.judge, plan)
-        self.sizes = SizePromises(self.judge, self.network, plan)
         self.crashes = Crashes(world)
         self._numbers = count(1)
         names = [self._next_name() for _ in range(plan.nodes)]
@@ -63,6 +62,11 @@ class Cluster:
         self._is_healed = False
         # No fault that needs a healthy cluster (`healthy_cluster.py`) may start before this time.
         self.reserved_until = 0.0
+        self.watchers = [kind(self) for workload in WORKLOADS for kind in workload.watchers]
+
+    def watcher(self, kind: type[W]) -> W:
+        """The watcher of this *kind*, which a workload must have declared."""
+        return next(watcher for watcher in self.watchers if isinstance(watcher, kind))
 
     def _host(self, name: str) -> NodeHost:
         seed = self.plan.seed
@@ -98,9 +102,8 @@ class Cluster:
         return node
 
     def _disk_changed(self, node: SimulatedNode) -> None:
-        self.sizes.disk_changed(node)
-        if self.plan.body_bytes:
-            self.bodies.disk_changed(node)
+        for watcher in self.watchers:
+            watcher.disk_changed(node)
 
     def _next_name(self) -> str:
         return f"node{next(self._numbers)}"

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.base.values.events import Event
 from quorate.chaos.simulation.clients.clients import tag_of
+from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.commands import WithRows
@@ -25,6 +26,28 @@ class Invariant(Protocol):
 
     def after(self, replies: Replies, events: Sequence[Event], /) -> Iterator[Finding]:
         """Check the entry that was just applied."""
+
+
+class ReadInvariant(Invariant, Protocol):
+    """An invariant that also checks what clients have read, and the last state."""
+
+    def read(self, read: Attempt, /) -> Iterator[Finding]:
+        """Check a result that a client got at the index of the newest entry."""
+
+    def finished(self) -> Iterator[Finding]:
+        """Check the state after the last entry."""
+
+
+class Exemptions:
+    """The base of an invariant whose feature is an exception to the rules in `queues.py`."""
+
+    def removes(self, _task_id: str, /) -> bool:
+        """Whether the feature allows the current entry to remove this task."""
+        return False
+
+    def is_child(self, _task_id: str, /) -> bool:
+        """Whether a bulk action may leave this task to its ancestors, or skip it for them."""
+        return False
 
 
 class EntryResult(NamedTuple):

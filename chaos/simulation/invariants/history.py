@@ -22,8 +22,7 @@ from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
 from quorate.chaos.simulation.invariants.entries import EntryResult, Finding, Replies, apply_entry
 from quorate.chaos.simulation.invariants.queues import Promises
 from quorate.chaos.simulation.invariants.raft import Applied
-from quorate.chaos.simulation.workloads.archive.invariants import ArchivePromises
-from quorate.chaos.simulation.workloads.output.invariants import judge_output
+from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.read_only.searches.queries import TaskPage
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail
@@ -73,7 +72,7 @@ def judge_history(
         *_check_fences(replayed),
         *_check_time(replayed, seconds),
         *replayed.broken,
-        *judge_output(replayed.entry_replies, replayed.events, reads),
+        *(finding for workload in WORKLOADS for finding in workload.after_replay(replayed, reads)),
     ]
 
 
@@ -81,7 +80,8 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     """Apply the merged log to a new state machine, and repeat each read at its log index."""
     machine = StateMachine()
     promises = Promises(machine)
-    timekeeping, archive = Timekeeping(machine), ArchivePromises(machine)
+    timekeeping = Timekeeping(machine)
+    readers = [kind(machine) for workload in WORKLOADS for kind in workload.read_invariants]
     entry_replies: dict[int, Replies] = {}
     broken: list[Finding] = []
     positions: dict[str, list[int]] = defaultdict(list)
@@ -100,7 +100,8 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
         if applied.command is not None:
             promises.before()
             result = apply_entry(machine, index, applied)
-            broken += archive.after(result.replies, result.events)
+            for reader in readers:
+                broken += reader.after(result.replies, result.events)
             broken += promises.after(index, result.replies, result.events)
             if applied.reading is not None:
                 broken += timekeeping.after(applied.reading, term=applied.term)
@@ -112,8 +113,11 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
                 replies.setdefault(tag, reply)
         for number in waiting.get(index, ()):
             results[number] = machine.answer(reads[number].request)
-            broken += archive.read(reads[number])
-    broken += (*timekeeping.finished(), *archive.finished())
+            for reader in readers:
+                broken += reader.read(reads[number])
+    broken += timekeeping.finished()
+    for reader in readers:
+        broken += reader.finished()
     return Replayed(positions, replies, events, results, machine, accepted, entry_replies, broken)
 
 
@@ -191,7 +195,7 @@ def _promised_part(result: object) -> object:
     """The part of a read's result that is the same on all nodes.
 
     A page's cursor may lie anywhere between its last task and the next match, depending on the
-    node's cache of searches. `ArchivePromises` checks that it skips and repeats no task.
+    node's cache of searches. The archive's workload checks that it skips and repeats no task.
     """
     return (result.tasks, result.next is None) if isinstance(result, TaskPage) else result
 

@@ -16,20 +16,14 @@ from quorate.base.values.new_task import TaskSpec
 from quorate.base.values.step_values import CANCEL
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
-from quorate.chaos.simulation.invariants.entries import Finding, Invariant, Replies
+from quorate.chaos.simulation.invariants.entries import Exemptions, Finding, Invariant, Replies
 from quorate.chaos.simulation.invariants.lost_workers import Losses
 from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
 from quorate.chaos.simulation.invariants.type_options import TypePromises
 from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
-from quorate.chaos.simulation.workloads.descendants.invariants import DescendantPromises
-from quorate.chaos.simulation.workloads.erasure.invariants import SKIPS, ErasurePromises
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
-from quorate.cluster.state_machine.operations.commands import (
-    ActOnTasks,
-    PurgeQueue,
-    Started,
-)
+from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, Started
 from quorate.cluster.state_machine.operations.records import OperationKind, Operations
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
@@ -49,6 +43,8 @@ from quorate.cluster.state_machine.tasks.commands import (
     Removed,
     Retry,
 )
+
+SKIPS = "a deletion counts the running tasks that it skips"
 
 WAITING = (TaskStatus.SCHEDULED, TaskStatus.BLOCKED, TaskStatus.PENDING, TaskStatus.RETRYING)
 _ENDED = (TaskStatus.FAILED, TaskStatus.CANCELLED, TaskStatus.EXPIRED)
@@ -177,9 +173,7 @@ class Promises:
             *(self._duplicates, TypePromises(), RefusalPromises(machine)),
             *(kind(machine) for workload in WORKLOADS for kind in workload.invariants),
         ]
-        # These two know of further reasons to remove a task.
-        (self._erasures,) = (x for x in self._invariants if isinstance(x, ErasurePromises))
-        (self._descendants,) = (x for x in self._invariants if isinstance(x, DescendantPromises))
+        self._exemptions = [each for each in self._invariants if isinstance(each, Exemptions)]
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -247,9 +241,7 @@ class Promises:
         seen = self._tasks.get(event.task_id or "")
         if seen is None:
             return False
-        if self._erasures.removes(event.task_id or ""):
-            return True
-        if self._descendants.has_followed(event.task_id or ""):
+        if any(each.removes(event.task_id or "") for each in self._exemptions):
             return True
         if event.task_id in entry.deleted and seen.status != TaskStatus.PROCESSING:
             return True
@@ -331,7 +323,7 @@ class Promises:
             spares_children = record is None or record.skipped > 0 or record.unfinished > 0
             has_overtaken = record is not None and record.overtaken > 0
             for task_id, seen in self._tasks.items():
-                if (spares_children or has_overtaken) and self._descendants.is_child(task_id):
+                if (spares_children or has_overtaken) and self._is_child(task_id):
                     continue
                 if has_overtaken and seen.key is not None:
                     continue  # The later task of its key may have gone since.
@@ -351,5 +343,8 @@ class Promises:
         return sum(
             seen.moved < begun.began and command.filter == TaskFilter(queue=seen.spec.queue)
             for task_id, seen in self._tasks.items()
-            if seen.status == TaskStatus.PROCESSING and not self._descendants.is_child(task_id)
+            if seen.status == TaskStatus.PROCESSING and not self._is_child(task_id)
         )
+
+    def _is_child(self, task_id: str) -> bool:
+        return any(each.is_child(task_id) for each in self._exemptions)

@@ -20,10 +20,9 @@ from quorate.base.values.events import Event
 from quorate.base.values.rule_versions import ADVANCING_FROM
 from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.invariants.entries import Finding
-from quorate.chaos.simulation.workloads.batches.invariants import slot_of
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import FINAL
-from quorate.cluster.state_machine.records.tasks import TaskRun
+from quorate.cluster.state_machine.records.tasks import TaskRun, batch_of
 from quorate.cluster.state_machine.scheduling.commands import Register
 from quorate.cluster.state_machine.tasks.commands import Accepted, Report
 from quorate.cluster.state_machine.workflows.commands import AddSteps
@@ -37,6 +36,13 @@ _LOST = "worker lost"
 _BLAMED = "the worker was lost"
 # After these errors, a task's losses are still in a row: no worker has reported on it.
 _NO_REPORT = ("not delivered", "worker left", _LOST)
+
+
+def slot_of(machine: StateMachine, task_id: str) -> int | str:
+    """Identify the worker slot of a leased task. The tasks of one batch share a slot."""
+    task = machine.state.task(task_id)
+    item = None if task is None else batch_of(task)
+    return task_id if item is None else item.first_token
 
 
 @dataclass(slots=True)

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 from quorate.chaos.simulation.profiles import core
-from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
 
-PROFILES = core.PROFILES | {
-    name: profile for workload in WORKLOADS for name, profile in workload.profiles.items()
-}
+PROFILES = dict(core.PROFILES)  # `load_workloads` adds those of features.
 # Seeds below `plan.ALL_FEATURES_FROM` draw from these profiles. Adding one changes their runs.
 ORIGINAL_PROFILES = (
     "alone", "begun-anew", "bit-rot", "corrected-clocks", "deadly-tasks", "distant-follower",

@@ -76,11 +76,12 @@ def _shared_options() -> dict[str, Rows]:
     """Return the options that the page prints only once, by their heading."""
     resume, replay = _rows(_command("resume").params), _rows(_command("chaos", "replay").params)
     bulk = ("--over", "--all", "--dry-run", "--yes", "--wait")
+    simulation = ("--nodes", "--profile", "--bug", "--workloads")
     return {
         "Task options": _rows(click.command()(task_flags(lambda: None)).params),
         "Filters": _rows(click.command()(filter_options()(lambda: 0)).params),
         "Bulk options": {flag: resume[flag] for flag in bulk},
-        "Simulation options": {flag: replay[flag] for flag in ("--nodes", "--profile", "--bug")},
+        "Simulation options": {flag: replay[flag] for flag in simulation},
     }
 
 

@@ -12,6 +12,8 @@ from quorate.chaos.simulation.plan import draw
 
 pytestmark = pytest.mark.slow
 
+WORKLOADS = ("--workloads", "quorate.chaos.simulation.workloads")
+
 
 @pytest.mark.integration
 @pytest.mark.parametrize("command", ["simulate --first-seed 1 --seeds 1", "replay 1"])
@@ -28,7 +30,8 @@ def test_a_replay_tells_faults_in_words_and_ends_with_the_logs(command_line):
     plan = draw(1, nodes=3).changed(faults=(crash,), seconds=2.0)
     (command_line.directory / "plan").write_text(json.dumps(plan.as_json()))
 
-    said = command_line.run("chaos", "replay", "1", "--plan", "plan", "--svg", "a.svg").stdout
+    options = ("--plan", "plan", "--svg", "a.svg", *WORKLOADS)
+    said = command_line.run("chaos", "replay", "1", *options).stdout
 
     assert re.search(r"node\d will be without power for 0.83 s the 10th time it has sent", said)
     assert re.search(r"entries 2 to \d+ of term 1", said)
@@ -37,7 +40,7 @@ def test_a_replay_tells_faults_in_words_and_ends_with_the_logs(command_line):
 
 @pytest.mark.integration
 def test_the_bugs_are_listed_in_groups(command_line):
-    whole = command_line.run("chaos", "simulate", "--bug", "list").stdout
+    whole = command_line.run("chaos", "simulate", "--bug", "list", *WORKLOADS).stdout
     raft = command_line.run("chaos", "simulate", "--bug", "list:raft").stdout
 
     assert raft.startswith("raft:\n")
@@ -49,6 +52,28 @@ def test_a_misspelled_bug_gets_one_suggestion(command_line):
     done = command_line.run("chaos", "replay", "1", "--bug", "no-prevote")
 
     assert "Did you mean no-pre-vote?" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "options", ["--profile archive", "--bug step-keys-reused", "--plan plan", "--workloads absent"]
+)
+def test_what_belongs_to_a_feature_says_that_it_needs_a_clone(command_line, options):
+    (command_line.directory / "plan").write_text(json.dumps(draw(1).as_json()))
+
+    done = command_line.run("chaos", "replay", "1", *options.split())
+
+    assert done.returncode == 2
+    assert "need a clone" in done.stderr
+
+
+@pytest.mark.integration
+def test_the_processes_of_a_campaign_have_the_workloads(command_line):
+    options = ("--bug", "leases-without-steps", "--jobs", "2", *WORKLOADS)
+
+    done = command_line.run("chaos", "simulate", *options)
+
+    assert done.returncode == 1
+    assert f"--bug leases-without-steps {' '.join(WORKLOADS)}" in done.stdout
 
 
 @pytest.mark.integration

@@ -27,6 +27,8 @@ import gc
 import sys
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import simulate
+from quorate.chaos.simulation.workloads.catalogue import load_workloads
+load_workloads("quorate.chaos.simulation.workloads")
 print(*[simulate(draw(seed)).trace_hash for seed in map(int, sys.argv[1:])])
 gc.collect()
 """
@@ -119,7 +121,7 @@ def test_a_run_does_not_pass_if_a_simulated_client_has_crashed():
             raise NameError("a mistake in a workload")
 
     simulation = Simulation(draw(1, nodes=1).changed(seconds=0.5, faults=()))
-    simulation.clients.append(simulation._client(Faulty, "faulty"))
+    simulation.clients.append(simulation.client(Faulty, "faulty"))
 
     with pytest.raises(NameError, match="a mistake in a workload"):
         simulation.run()

@@ -1,7 +1,10 @@
 """What the simulation runs for the archive."""
 
+from quorate.chaos.simulation.hosts.clock import seeded_rng
+from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, Plan, shaped
 from quorate.chaos.simulation.workloads.archive.clients import Historian
-from quorate.chaos.simulation.workloads.bodies.workload import BODIES, RESTORED_BODIES
+from quorate.chaos.simulation.workloads.archive.invariants import ArchivePromises
+from quorate.chaos.simulation.workloads.bodies.workload import BODIES, RESTORED_BODIES, with_bodies
 from quorate.chaos.simulation.workloads.disk_quota.workload import SMALL_QUOTAS
 from quorate.chaos.simulation.workloads.workload import SMALL_BLOCKS, Workload
 
@@ -25,6 +28,18 @@ FULL_ARCHIVE = SMALL_QUOTAS._replace(
         "body_bytes": (8_000,),
     },
 )
+WITH_ARCHIVE = 0.2  # The share of ordinary plans that have small archive blocks.
+WITH_ARCHIVE_AND_BODIES = 0.6  # The same, among those that have large bodies.
+
+
+def _ordinary_plan(plan: Plan) -> Plan:
+    rng = seeded_rng(plan.seed, "archive")
+    share = WITH_ARCHIVE_AND_BODIES if with_bodies(plan).body_bytes else WITH_ARCHIVE
+    if plan.seed >= ALL_FEATURES_FROM and rng.random() < share:
+        return shaped(plan, SMALL_BLOCKS, rng)
+    return plan
+
+
 WORKLOAD = Workload(
     profiles={
         "archive": ARCHIVE,
@@ -32,4 +47,6 @@ WORKLOAD = Workload(
         "full-archive": FULL_ARCHIVE,
     },
     clients=lambda plan: {Historian: plan.block_rows > 0},
+    ordinary_plan=_ordinary_plan,
+    read_invariants=(ArchivePromises,),
 )

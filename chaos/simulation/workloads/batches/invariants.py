@@ -12,18 +12,12 @@ from math import ceil, inf
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import Batching
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
+from quorate.chaos.simulation.invariants.suspects import slot_of
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import PENDING
-from quorate.cluster.state_machine.records.tasks import Task, batch_of
+from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
-
-
-def slot_of(machine: StateMachine, task_id: str) -> int | str:
-    """Identify the worker slot of a leased task. The tasks of one batch share a slot."""
-    task = machine.state.task(task_id)
-    item = None if task is None else batch_of(task)
-    return task_id if item is None else item.first_token
 
 
 class BatchPromises:

@@ -10,6 +10,7 @@ from quorate.chaos.simulation.clients.caller import ConnectionBroken, NotServed
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import RequestKind
 from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.workloads.bodies.invariants import BodyPromises
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.tasks.commands import Submit
@@ -44,6 +45,7 @@ class Archivist(Client):
 
     async def back_up(self, node: SimulatedNode, *, stall_seconds: float = 0.0) -> None:
         """Take a backup from *node*, and have it checked. Raises the same errors as `ask`."""
+        bodies = self.cluster.watcher(BodyPromises)
 
         async def copy_of(replica: Replica) -> bytes:
             async with replica.copy() as copy:
@@ -51,9 +53,7 @@ class Archivist(Client):
                 try:
                     return b"".join([part async for part in copy.parts()])
                 except StorageError as error:
-                    self.cluster.bodies.backed_up(node, error)
+                    bodies.backed_up(node, error)
                     raise
 
-        self.cluster.bodies.backed_up(
-            node, await self.ask(node, copy_of, timeout_seconds=PATIENCE_SECONDS)
-        )
+        bodies.backed_up(node, await self.ask(node, copy_of, timeout_seconds=PATIENCE_SECONDS))

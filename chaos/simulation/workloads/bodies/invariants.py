@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgpack
 
@@ -23,8 +23,6 @@ from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.hosts.disk import PACK, Disk, File
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.invariants.entries import Finding, apply_entry
-from quorate.chaos.simulation.invariants.raft import Judge
-from quorate.chaos.simulation.plan import Plan
 from quorate.cluster import codec
 from quorate.cluster.bodies import store
 from quorate.cluster.state_machine import packing
@@ -38,6 +36,9 @@ from quorate.cluster.state_machine.read_only.searches.queries import TaskView
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.tasks.commands import Complete, Report, Submit
 from quorate.cluster.state_machine.workflows.commands import Restart
+
+if TYPE_CHECKING:
+    from quorate.chaos.simulation.hosts.cluster import Cluster
 
 READ = "a client reads the bodies that were written"
 DURABLE = "a disk holds the bodies of its snapshot"
@@ -74,9 +75,10 @@ class _Holdings(NamedTuple):
 class BodyPromises:
     """Follows the applied log, and compares the bodies that it creates with those of the nodes."""
 
-    def __init__(self, judge: Judge, plan: Plan) -> None:
-        self._judge = judge
-        self._plan = plan
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._judge = cluster.judge
+        self._plan = cluster.plan
         self._bodies = _AllBodies()
         self._machine = StateMachine(bodies=self._bodies)
         self._entries = 0  # How many of the judge's entries it has applied.
@@ -89,8 +91,13 @@ class BodyPromises:
         # Since when each process has had too many unwritten bodies, while its disk refuses packs.
         self._overfull_since: dict[tuple[str, int], float] = {}
 
-    def check_memory(self, node: SimulatedNode, now: float) -> None:
-        """Check the memory of *node*."""
+    def check(self) -> None:
+        """Check the memory of all nodes."""
+        if self._plan.body_bytes:
+            for node in self._cluster.nodes:
+                self._check_memory(node, self._cluster.world.now)
+
+    def _check_memory(self, node: SimulatedNode, now: float) -> None:
         self._catch_up()
         unwritten, cached = self._in_memory(node)
         if cached > self._plan.body_cache_bytes:
@@ -108,6 +115,8 @@ class BodyPromises:
         The node may lack a body that a fault has damaged, here or on the sender of its snapshot. A
         node with a full disk may also delete dead bodies, to free space for a newer snapshot.
         """
+        if not self._plan.body_bytes:
+            return
         self._disks[node.name] = node.host.disk
         for stored in self._lacking(node.name, node.host.disk):
             self.deprived.add(node.name)

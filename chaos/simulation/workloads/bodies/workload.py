@@ -1,7 +1,12 @@
 """What the simulation runs for large bodies."""
 
 from quorate.chaos.simulation.faults import generators, packs, sequences
+from quorate.chaos.simulation.faults.generators import FaultGenerator
+from quorate.chaos.simulation.hosts.clock import seeded_rng
+from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, Plan, shaped
+from quorate.chaos.simulation.workloads.bodies import ending
 from quorate.chaos.simulation.workloads.bodies.clients import Archivist
+from quorate.chaos.simulation.workloads.bodies.invariants import BodyPromises
 from quorate.chaos.simulation.workloads.workload import LARGE_BODIES, Workload, WorkloadProfile
 
 BODIES = WorkloadProfile(
@@ -45,7 +50,30 @@ RESTORED_BODIES = BODIES._replace(
     fault_generators=(sequences.put_back, sequences.damage_late),
     shape={**BODIES.shape, "seconds": (20.0,), "is_upgraded": (False,)},
 )
+WITH_BODIES = 0.3  # The share of ordinary plans that have large bodies and small packs.
+
+
+def with_bodies(plan: Plan) -> Plan:
+    """Give *plan* large bodies, if its seed chooses them."""
+    rng = seeded_rng(plan.seed, "bodies")
+    if plan.seed >= ALL_FEATURES_FROM and rng.random() < WITH_BODIES:
+        return shaped(plan, LARGE_BODIES, rng)
+    return plan
+
+
+def _ordinary_faults(plan: Plan, may_lose_data: bool) -> tuple[FaultGenerator, ...]:
+    if not plan.body_bytes:
+        return ()
+    return packs.crash, packs.damage if may_lose_data else packs.fail_writes
+
+
 WORKLOAD = Workload(
     profiles={"bodies": BODIES, "restored-bodies": RESTORED_BODIES},
     clients=lambda plan: {Archivist: plan.body_bytes > 0},
+    ordinary_plan=with_bodies,
+    ordinary_faults=_ordinary_faults,
+    watchers=(BodyPromises,),
+    settle=ending.settle,
+    at_end=ending.judge_clients,
+    bodies=ending.contents,
 )

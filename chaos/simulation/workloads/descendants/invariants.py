@@ -15,7 +15,7 @@ from typing import Any, cast
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import NO_EXTRAS
 from quorate.base.values.step_values import CANCEL, WARNINGS_MAX
-from quorate.chaos.simulation.invariants.entries import Finding, Replies
+from quorate.chaos.simulation.invariants.entries import Exemptions, Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.machine import StateMachine
@@ -65,7 +65,7 @@ class _TaskRecord:
             yield from self.parent.lineage()
 
 
-class DescendantPromises:
+class DescendantPromises(Exemptions):
     """Follows all tasks from entry to entry."""
 
     def __init__(self, machine: StateMachine) -> None:
@@ -77,7 +77,7 @@ class DescendantPromises:
         self._has_erasures = False
         self._was_quiet = False  # Whether earlier entries have left nothing that cancels a task.
 
-    def has_followed(self, task_id: str) -> bool:
+    def removes(self, task_id: str) -> bool:
         """Whether the current entry was allowed to remove this task, as a descendant."""
         return task_id in self._following
 

@@ -27,4 +27,8 @@ SMALL_QUOTAS = WorkloadProfile(
         "snapshot_bytes": (400_000,),
     },
 )
-WORKLOAD = Workload(profiles={"small-quotas": SMALL_QUOTAS}, invariants=(DiskPromises,))
+WORKLOAD = Workload(
+    profiles={"small-quotas": SMALL_QUOTAS},
+    invariants=(DiskPromises,),
+    refuses_writes=lambda plan: bool(plan.disk_quotas),
+)

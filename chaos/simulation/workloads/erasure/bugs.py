@@ -7,6 +7,7 @@ from typing import Any
 
 from quorate.base.values.new_task import NewTask, with_origin_tenant
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
+from quorate.chaos.simulation.invariants.queues import SKIPS
 from quorate.chaos.simulation.workloads.erasure import invariants as rules
 from quorate.cluster.bodies.collector import Collector
 from quorate.cluster.raft.log import Log
@@ -82,7 +83,7 @@ def _events_keep_texts(stack: ExitStack) -> None:
     replace(stack, Ring, "_erase", constant(None))
 
 
-@planted("skipped-tasks-not-counted", removes=rules.SKIPS, profile=PROFILE)
+@planted("skipped-tasks-not-counted", removes=SKIPS, profile=PROFILE)
 def _skipped_tasks_not_counted(stack: ExitStack) -> None:
     def concerns(state: State, operation: Operation, task: Task) -> bool:
         return filtered_actions.is_meant(

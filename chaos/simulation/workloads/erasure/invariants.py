@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from quorate.base.values.events import Event
-from quorate.chaos.simulation.invariants.entries import Finding, Replies
+from quorate.chaos.simulation.invariants.entries import Exemptions, Finding, Replies
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
@@ -24,7 +24,6 @@ STATE = "the state has nothing of an erased tenant"
 FILES = "a node that reports an erasure has nothing of it on its disk"
 REFUSED = "a tenant gets no tasks while it is being erased"
 TEXTS = "the events of a removed task have no texts"
-SKIPS = "a deletion counts the running tasks that it skips"
 
 
 def tenant_in(task_id: str) -> str:
@@ -37,7 +36,7 @@ def marker_of(tenant: str) -> str:
     return f"<{tenant[1:-1]}>"
 
 
-class ErasurePromises:
+class ErasurePromises(Exemptions):
     """Follows the erasures from entry to entry."""
 
     def __init__(self, machine: StateMachine) -> None:

@@ -92,7 +92,7 @@ class FarWorker(Client):
         register = partial(Register, worker_id, queues=(self.name,), types=(), tags=(), slots=TASKS)
         await self.write_until_known(partial(register, node=home.name), node=home)
         dies_at = self.world.now + self.rng.choice((math.inf, self.rng.uniform(0, 2)))
-        link = _Link(self._session(worker_id), self.plan.knobs["client_bytes_per_second"], dies_at)
+        link = _Link(self._session(worker_id), self.plan.client_bytes_per_second, dies_at)
         starts = home.starts
         if home.serve(link.serve, lambda *_: None, lambda: None):
             await self.write(lambda _tag: Offer(worker_id, 2, TASKS, is_standing=True), node=home)

@@ -23,6 +23,5 @@ FAR = WorkloadProfile(
 )
 WORKLOAD = Workload(
     profiles={"far-workers": FAR},
-    knobs={"client_bytes_per_second": 0},  # With 0, their links have no limit.
-    clients=lambda plan: {FarWorker: 2 if plan.knobs["client_bytes_per_second"] else 0},
+    clients=lambda plan: {FarWorker: 2 if plan.client_bytes_per_second else 0},
 )

@@ -1,6 +1,8 @@
 """What the simulation runs for flow control."""
 
 from quorate.chaos.simulation.faults import generators
+from quorate.chaos.simulation.hosts.clock import seeded_rng
+from quorate.chaos.simulation.plan import Plan
 from quorate.chaos.simulation.workloads.flow_control.clients import (
     EarlyUser,
     LimitAdmin,
@@ -28,6 +30,12 @@ LIMITED = WorkloadProfile(
         "snapshot_bytes": (4_000, 40_000),
     },
 )
+
+
+def _ordinary_plan(plan: Plan) -> Plan:
+    return plan.changed(limiters=seeded_rng(plan.seed, "limiters").choice((0, 0, 1)))
+
+
 WORKLOAD = Workload(
     profiles={"limited": LIMITED},
     knobs={"early_users": 0},
@@ -37,4 +45,5 @@ WORKLOAD = Workload(
         EarlyUser: int(plan.knobs["early_users"]),
     },
     invariants=(FlowPromises, TenantTurns),
+    ordinary_plan=_ordinary_plan,
 )

@@ -38,5 +38,6 @@ WORKLOAD = Workload(
     profiles={"held": HELD},
     knobs={"maintainers": 0},
     clients=lambda plan: {Maintainer: plan.knobs["maintainers"]},
+    refuses_writes=lambda plan: bool(plan.knobs["maintainers"]),
     invariants=(MaintenancePromises,),
 )

@@ -2,6 +2,7 @@
 
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workloads.output.clients import Emitter, Follower
+from quorate.chaos.simulation.workloads.output.invariants import judge_output
 from quorate.chaos.simulation.workloads.workload import SMALL_TASKS, Workload, WorkloadProfile
 
 STREAMED = WorkloadProfile(
@@ -26,4 +27,5 @@ WORKLOAD = Workload(
     profiles={"streamed": STREAMED},
     knobs={"emitters": 0, "followers": 0},
     clients=lambda plan: {Emitter: plan.knobs["emitters"], Follower: plan.knobs["followers"]},
+    after_replay=lambda log, reads: judge_output(log.entry_replies, log.events, reads),
 )

@@ -1,6 +1,8 @@
 """What the simulation runs for schedules."""
 
 from quorate.chaos.simulation.faults import generators
+from quorate.chaos.simulation.hosts.clock import seeded_rng
+from quorate.chaos.simulation.plan import Plan
 from quorate.chaos.simulation.workloads.schedules.clients import ScheduleAdmin
 from quorate.chaos.simulation.workloads.schedules.invariants import SchedulePromises
 from quorate.chaos.simulation.workloads.workload import SMALL_TASKS, Workload, WorkloadProfile
@@ -22,9 +24,16 @@ SCHEDULED = WorkloadProfile(
         "snapshot_bytes": (4_000, 40_000),
     },
 )
+
+
+def _ordinary_plan(plan: Plan) -> Plan:
+    return plan.changed(schedulers=seeded_rng(plan.seed, "schedulers").choice((0, 0, 1)))
+
+
 WORKLOAD = Workload(
     profiles={"scheduled": SCHEDULED},
     knobs={"schedulers": 0},
     clients=lambda plan: {ScheduleAdmin: plan.knobs["schedulers"]},
     invariants=(SchedulePromises,),
+    ordinary_plan=_ordinary_plan,
 )

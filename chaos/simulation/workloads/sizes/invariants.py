@@ -7,17 +7,15 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING
 
 from quorate.cluster.state_machine.archive.records import Archive
 
 if TYPE_CHECKING:
-    from quorate.chaos.simulation.hosts.network import Network
+    from quorate.chaos.simulation.hosts.cluster import Cluster
     from quorate.chaos.simulation.hosts.node import SimulatedNode
-    from quorate.chaos.simulation.invariants.raft import Judge
-    from quorate.chaos.simulation.plan import Plan
 
 FRAME = "no frame exceeds the limit"
 ENTRY = "no log entry exceeds the limit"
@@ -32,19 +30,20 @@ _MAGIC_BYTES = 4
 class SizePromises:
     """Checks the sizes. The limits are divided by `Plan.shrinks`, like those of the product."""
 
-    def __init__(self, judge: Judge, network: Network, plan: Plan) -> None:
-        self._judge = judge
-        self._network = network
-        self._plan = plan
+    def __init__(self, cluster: Cluster) -> None:
+        self._nodes = cluster.nodes
+        self._judge = cluster.judge
+        self._network = cluster.network
+        self._plan = cluster.plan
         self._entries = 0  # How many of the judge's entries it has measured.
-        self._frame_bytes_max = FRAME_BYTES_MAX // plan.shrinks
+        self._frame_bytes_max = FRAME_BYTES_MAX // cluster.plan.shrinks
 
-    def check(self, nodes: Iterable[SimulatedNode]) -> None:
+    def check(self) -> None:
         """Check all that was sent or committed since the last check."""
         if self._network.largest_frame > self._frame_bytes_max:
             self._judge.broken(FRAME, f"a node has sent {self._network.largest_frame:,} bytes")
         # A block travels in one frame, but only in the rare case that a node lacks it.
-        for replica in (node.replica for node in nodes if node.replica is not None):
+        for replica in (node.replica for node in self._nodes if node.replica is not None):
             for block in replica.machine.state.of(Archive).blocks.values():
                 if block.body.size > self._frame_bytes_max:
                     self._judge.broken(FRAME, f"a block has {block.body.size:,} bytes")

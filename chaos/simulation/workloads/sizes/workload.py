@@ -2,6 +2,7 @@
 
 from quorate.chaos.simulation.faults import generators, upkeep
 from quorate.chaos.simulation.workloads.sizes.clients import Maximizer
+from quorate.chaos.simulation.workloads.sizes.invariants import SizePromises
 from quorate.chaos.simulation.workloads.workload import Workload, WorkloadProfile
 
 LARGEST = WorkloadProfile(
@@ -47,4 +48,5 @@ LARGEST_FULL = LARGEST._replace(
 WORKLOAD = Workload(
     profiles={"largest": LARGEST, "largest-full": LARGEST_FULL},
     clients=lambda plan: {Maximizer: plan.maximizers},
+    watchers=(SizePromises,),
 )

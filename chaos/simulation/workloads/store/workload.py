@@ -1,6 +1,8 @@
 """What the simulation runs for the store."""
 
 from quorate.chaos.simulation.faults import generators
+from quorate.chaos.simulation.hosts.clock import seeded_rng
+from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, Plan
 from quorate.chaos.simulation.workloads.store.clients import StoreUser
 from quorate.chaos.simulation.workloads.store.invariants import judge_store
 from quorate.chaos.simulation.workloads.workload import SMALL_TASKS, Workload, WorkloadProfile
@@ -48,6 +50,15 @@ FULL_STORE = STORE._replace(
         "snapshot_bytes": (20 * _VALUE_BYTES,),
     },
 )
+WITH_STORE = 0.2  # The share of ordinary plans that have users of the store.
+
+
+def _ordinary_plan(plan: Plan) -> Plan:
+    if plan.seed >= ALL_FEATURES_FROM and seeded_rng(plan.seed, "store").random() < WITH_STORE:
+        return plan.changed(store_users=2)
+    return plan
+
+
 WORKLOAD = Workload(
     profiles={"store": STORE, "full-store": FULL_STORE},
     knobs={"store_users": 0},
@@ -55,4 +66,5 @@ WORKLOAD = Workload(
     at_end=lambda run: (
         judge_store(run.judge.ledger, run.history.attempts) if run.plan.knobs["store_users"] else ()
     ),
+    ordinary_plan=_ordinary_plan,
 )

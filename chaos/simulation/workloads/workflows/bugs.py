@@ -12,6 +12,7 @@ from typing import Any
 
 from quorate.base.values.new_task import LEFT_OUT_BITS
 from quorate.base.values.step_values import OPEN, StepKind, StepStatus
+from quorate.chaos.lab.bug_injection import LESSONS
 from quorate.chaos.simulation.bugs.patching import (
     constant,
     planted,
@@ -109,11 +110,8 @@ skip_bug(step_retries, "_renew_keys", "step-keys-reused", "a discarded step gets
 skip_bug(runs, "reset_attempts", "attempts-not-reset", "attempts count anew after a step")
 skip_bug(leases, "restart_timeout", "timeouts-not-reset", "a timeout counts anew after a step")
 field_bug(Register, "any-worker-replays", "only suitable workers get steps", runs_steps=True)
-
-
-@bug_in(leases, "lease_of", "leases-without-steps", "a lease carries the saved steps")
-def _leases_without_steps(original: Any, *args: Any) -> Any:
-    return original(*args)._replace(steps=None)
+_LESSON = LESSONS["leases-without-steps"]  # An experiment has this bug too.
+planted(_LESSON.name, _LESSON.removes, profile=PROFILE, group=GROUP)(_LESSON.patch)
 
 
 @planted("steps-lost-in-snapshots", "a snapshot has the steps", profile=PROFILE)

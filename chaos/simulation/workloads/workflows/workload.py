@@ -1,9 +1,12 @@
 """What the simulation runs for workflows."""
 
 from quorate.chaos.simulation.faults import generators
+from quorate.chaos.simulation.hosts.clock import seeded_rng
+from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, Plan
 from quorate.chaos.simulation.workloads.disk_quota.workload import SMALL_QUOTAS
 from quorate.chaos.simulation.workloads.workflows.attempt_worker import AttemptWorker
 from quorate.chaos.simulation.workloads.workflows.clients import WorkflowUser
+from quorate.chaos.simulation.workloads.workflows.evidence import changes_in, with_workflows
 from quorate.chaos.simulation.workloads.workflows.invariants import judge_workflows
 from quorate.chaos.simulation.workloads.workload import SMALL_TASKS, Workload, WorkloadProfile
 
@@ -72,6 +75,16 @@ FULL_WORKFLOWS = SMALL_QUOTAS._replace(
         "workflow_users": (2,),
     },
 )
+WITH_WORKFLOWS = 0.4  # The share of ordinary plans that have workflows.
+
+
+def _ordinary_plan(plan: Plan) -> Plan:
+    rng = seeded_rng(plan.seed, "workflows")
+    if plan.seed >= ALL_FEATURES_FROM and rng.random() < WITH_WORKFLOWS:
+        return plan.changed(workflow_users=1, step_workers=2, is_upgraded=rng.random() < 0.15)
+    return plan
+
+
 WORKLOAD = Workload(
     profiles={
         "workflows": WORKFLOWS,
@@ -83,5 +96,7 @@ WORKLOAD = Workload(
     },
     knobs={"has_sagas": False, "has_trees": False, "has_mending": False},
     clients=lambda plan: {WorkflowUser: plan.workflow_users, AttemptWorker: plan.step_workers},
-    at_end=lambda run: judge_workflows(run.changes),
+    at_end=lambda run: judge_workflows(changes_in(run)),
+    ordinary_plan=_ordinary_plan,
+    evidence=with_workflows,
 )

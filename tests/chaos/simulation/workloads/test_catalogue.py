@@ -1,8 +1,6 @@
 """Workloads are found by their folders, and do not get in each other's way."""
 
 import json
-import subprocess
-import sys
 
 import pytest
 
@@ -10,14 +8,6 @@ from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.profiles import core
 from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
 from tests.manual.pages import code
-
-# Runs `quorate`, as if the folders in the first argument were in the package `workloads`.
-QUORATE = """
-import runpy, sys
-from quorate.chaos.simulation import workloads
-workloads.__path__.append(sys.argv.pop(1))
-runpy.run_module("quorate", run_name="__main__")
-"""
 
 
 def test_no_name_of_a_profile_or_a_knob_is_used_twice():
@@ -41,21 +31,17 @@ def test_an_unknown_knob_is_refused():
 
 
 @pytest.mark.integration
-def test_the_example_of_the_manual_holds_and_finds_its_bug(tmp_path):
-    (tmp_path / "delays").mkdir()
-    (tmp_path / "delays/__init__.py").touch()
+def test_the_example_of_the_manual_holds_and_finds_its_bug(command_line):
+    package = command_line.directory / "examples_of_workloads"
+    (package / "delays").mkdir(parents=True)
+    (package / "delays/__init__.py").touch()
     for text in code("docs/internals/adding-a-feature.md"):
         if text.startswith('"""delays/'):
-            (tmp_path / text[3 : text.index(":")]).write_text(text)
+            (package / text[3 : text.index(":")]).write_text(text)
 
     def simulate(*options):
-        command = ["chaos", "simulate", "--profile", "delayed", "--seeds", "1", *options]
-        return subprocess.run(
-            [sys.executable, "-c", QUORATE, tmp_path, *command],
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        example = ("--workloads", package.name, "--profile", "delayed", "--seeds", "1")
+        return command_line.run_fresh("chaos", "simulate", *example, *options)
 
     assert json.loads(simulate("--json").stdout)["held"] == 1
     assert "a task waits for its delay" in simulate("--bug", "delays-ignored").stdout
