@@ -30,7 +30,7 @@ from quorate.chaos.simulation.replay.page import last_logs, page
 from quorate.chaos.simulation.replay.recording import Recording
 from quorate.chaos.simulation.runner import Report, Simulation, Verdict, simulate
 from quorate.chaos.simulation.trace import Narrator, Recorder
-from quorate.chaos.simulation.workloads.catalogue import WORKLOADS, load_workloads
+from quorate.chaos.simulation.workload_catalogue import WORKLOADS, load_workloads
 from quorate.chaos.soak.commands import soak_command
 from quorate.cli.commands.options import FILE, SECONDS_MAX, Number
 from quorate.runtime.terminal import echo, echo_heading, echo_progress, echo_text

@@ -115,6 +115,7 @@ SEAMS = {
     "opentelemetry": {
         f"quorate/tracing/{name}.py" for name in ("export", "provider", "sampling", "spans")
     },
+    "tests": set(),  # An installation has no tests.
     "sentry_sdk": set(),  # Only `quorate.sentry` imports it.
     "django": set(),  # Only `quorate.django` imports Django.
     "celery": set(),  # Likewise `quorate.celery`.

@@ -20,7 +20,7 @@ from quorate.chaos.simulation.bugs.catalogue import bugs
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Report, Verdict, simulate
-from quorate.chaos.simulation.workloads.catalogue import load_workloads
+from quorate.chaos.simulation.workload_catalogue import load_workloads
 
 AFTER_SECONDS = 0.5  # How long a shortened plan runs after its last fault.
 GAP_SECONDS_MAX = 2.0  # The longest period without a fault in a shortened plan.

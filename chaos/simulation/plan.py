@@ -21,8 +21,8 @@ from quorate.chaos.simulation.faults.generators import (
 from quorate.chaos.simulation.hosts.clock import Rng, seeded_rng
 from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND
 from quorate.chaos.simulation.profiles.catalogue import ORIGINAL_PROFILES, PROFILES
-from quorate.chaos.simulation.workloads.catalogue import KNOBS, WORKLOADS
-from quorate.chaos.simulation.workloads.workload import WorkloadProfile
+from quorate.chaos.simulation.workload import WorkloadProfile
+from quorate.chaos.simulation.workload_catalogue import KNOBS, WORKLOADS
 from quorate.cluster.settings import BODY_CACHE_BYTES, COMPARE_SECONDS, ERASE_SECONDS, PACK_BYTES
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.packing import RANGE_BITS

@@ -35,7 +35,7 @@ from quorate.chaos.simulation.invariants.history import events_of, judge_history
 from quorate.chaos.simulation.invariants.membership import judge_requests
 from quorate.chaos.simulation.invariants.raft import CHECK_SECONDS, Violation, engine_of
 from quorate.chaos.simulation.plan import Plan
-from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
+from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 from quorate.cluster import codec
 from quorate.cluster.bodies import manifests, store
 from quorate.cluster.raft import driver, log_replication

@@ -1,5 +1,5 @@
 """Every simulated run of these tests has the clients and checks of all workloads."""
 
-from quorate.chaos.simulation.workloads.catalogue import load_workloads
+from quorate.chaos.simulation.workload_catalogue import load_workloads
 
-load_workloads("quorate.chaos.simulation.workloads")
+load_workloads("tests.workloads")

@@ -8,7 +8,7 @@ import pysyncobj
 import pytest
 
 from quorate.chaos.simulation.bugs.catalogue import bugs
-from quorate.chaos.simulation.workloads.catalogue import load_workloads
+from quorate.chaos.simulation.workload_catalogue import load_workloads
 from tests.manual.pages import PAGES, ROOT, anchors, block, code, prose
 from tests.testing.crashes.running import run_pytest
 
@@ -37,7 +37,7 @@ def test_the_code_has_each_rule_where_the_answers_say():
 
 @pytest.mark.scan
 def test_no_planted_bug_is_described_with_the_label_of_a_defect():
-    load_workloads("quorate.chaos.simulation.workloads")
+    load_workloads("tests.workloads")
 
     assert [bug.name for bug in bugs().values() if re.search(r"\bD\d+\b", bug.removes)] == []
 

@@ -21,7 +21,7 @@ from quorate.chaos.simulation.hosts.network import BYTES_PER_SECOND, Link, Netwo
 from quorate.chaos.simulation.hosts.node import RAFT_PORT, NodeHost, SimulatedNode
 from quorate.chaos.simulation.invariants.raft import Judge, engine_of
 from quorate.chaos.simulation.plan import Plan
-from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
+from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 
 SUPERVISOR_SECONDS = (0.2, 1.5)  # The delay before a node that exited is restarted.
 

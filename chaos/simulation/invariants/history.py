@@ -22,7 +22,7 @@ from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
 from quorate.chaos.simulation.invariants.entries import EntryResult, Finding, Replies, apply_entry
 from quorate.chaos.simulation.invariants.queues import Promises
 from quorate.chaos.simulation.invariants.raft import Applied
-from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
+from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.read_only.searches.queries import TaskPage
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail

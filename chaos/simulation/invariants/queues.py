@@ -20,7 +20,7 @@ from quorate.chaos.simulation.invariants.entries import Exemptions, Finding, Inv
 from quorate.chaos.simulation.invariants.lost_workers import Losses
 from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
 from quorate.chaos.simulation.invariants.type_options import TypePromises
-from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
+from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, Started

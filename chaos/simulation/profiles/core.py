@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from quorate.chaos.simulation.faults import clocks, generators, sequences
 from quorate.chaos.simulation.faults.corruption import corrupt_one
-from quorate.chaos.simulation.workloads.workload import SMALL_TASKS, WorkloadProfile
+from quorate.chaos.simulation.workload import SMALL_TASKS, WorkloadProfile
 
 PROFILES: dict[str, WorkloadProfile] = {
     "late-words": WorkloadProfile(

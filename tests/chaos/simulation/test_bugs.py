@@ -12,6 +12,7 @@ from quorate.chaos.simulation.bugs.patching import planted
 from quorate.chaos.simulation.campaign import seeds_until_caught
 from quorate.chaos.simulation.plan import ORDINARY, draw
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
+from tests import workloads
 
 # As for `quorate chaos bugs`. Most changes to the nodes also change which seeds expose a rare bug.
 SEEDS_MAX = 100
@@ -35,11 +36,11 @@ def test_a_second_bug_with_the_same_name_is_refused() -> None:
 
 
 def test_a_bug_is_in_the_group_that_plants_it() -> None:
-    root = Path(simulation.__file__).parent
+    core, features = Path(simulation.__file__).parent, Path(workloads.__file__).parent
 
     for bug in bugs().values():
         name = bug.group.replace("-", "_")
-        files = [*root.glob(f"bugs/{name}.py"), *root.glob(f"workloads/{name}/*bugs.py")]
+        files = [*core.glob(f"bugs/{name}.py"), *features.glob(f"{name}/*bugs.py")]
         assert any(f'"{bug.name}"' in file.read_text() for file in files), bug.name
 
 

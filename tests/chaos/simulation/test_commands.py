@@ -12,7 +12,7 @@ from quorate.chaos.simulation.plan import draw
 
 pytestmark = pytest.mark.slow
 
-WORKLOADS = ("--workloads", "quorate.chaos.simulation.workloads")
+WORKLOADS = ("--workloads", "tests.workloads")
 
 
 @pytest.mark.integration

@@ -27,8 +27,8 @@ import gc
 import sys
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import simulate
-from quorate.chaos.simulation.workloads.catalogue import load_workloads
-load_workloads("quorate.chaos.simulation.workloads")
+from quorate.chaos.simulation.workload_catalogue import load_workloads
+load_workloads("tests.workloads")
 print(*[simulate(draw(seed)).trace_hash for seed in map(int, sys.argv[1:])])
 gc.collect()
 """

@@ -65,7 +65,7 @@ def test_a_plan_of_a_simulation(command_line, tmp_path):
     (tmp_path / "plan").write_bytes(FORMS["powershell"](plan))
     (tmp_path / "cut").write_text(plan[:50])
 
-    options = ("--until", "0.1", "--workloads", "quorate.chaos.simulation.workloads")
+    options = ("--until", "0.1", "--workloads", "tests.workloads")
     whole, cut = (
         command_line.run("chaos", "replay", "0", *options, "--plan", name)
         for name in ("plan", "cut")

@@ -21,7 +21,6 @@ from quorate.base.values.new_task import (
 )
 from quorate.base.values.rule_versions import DATES_FROM
 from quorate.base.values.timing import Timing
-from quorate.chaos.simulation.workloads.sizes import clients as maximizer
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
@@ -126,6 +125,7 @@ from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildre
 from quorate.cluster.state_machine.workflows.orphans import DeleteOrphans, PlanOrphans
 from tests.cluster.state_machine import workload_steps
 from tests.cluster.state_machine.reference_debounce import edit
+from tests.workloads.sizes import clients as maximizer
 
 QUEUES = ("default", "images")
 TYPES = ("resize", "mail", "sum")

@@ -7,7 +7,7 @@ import pytest
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, ORDINARY, draw
 from quorate.chaos.simulation.runner import Verdict, simulate
-from quorate.chaos.simulation.workloads.bodies import invariants as bodies
+from tests.workloads.bodies import invariants as bodies
 
 ALONE = draw(0, profile="bodies").changed(
     nodes=1,

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.profiles import core
-from quorate.chaos.simulation.workloads.catalogue import WORKLOADS
+from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 from tests.manual.pages import code
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.base.values.new_task import Backoff, Policy
 from quorate.chaos.simulation.bugs.catalogue import bugs, plant
-from quorate.chaos.simulation.workloads.catalogue import load_workloads
+from quorate.chaos.simulation.workload_catalogue import load_workloads
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -17,7 +17,7 @@ from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.reference_debounce import ENDED, HOUR_MS, DebouncedKey, edit
 
-load_workloads("quorate.chaos.simulation.workloads")  # For their planted bugs.
+load_workloads("tests.workloads")  # For their planted bugs.
 
 POLICY = Policy(1_000, Backoff(700, 1_000, 700, 0), retention_ms=1 << 40)
 

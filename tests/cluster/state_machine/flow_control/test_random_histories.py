@@ -10,9 +10,6 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from quorate.base.values.new_task import NewTask, Policy, Unique, UniqueAmong
-from quorate.chaos.simulation.workloads.flow_control.invariants import FlowPromises
-from quorate.chaos.simulation.workloads.flow_control.tenants import TenantTurns
-from quorate.chaos.simulation.workloads.retries.invariants import RetryPromises
 from quorate.cluster.state_machine.flow_control.commands import (
     DeleteLimit,
     ResumeLimit,
@@ -40,6 +37,9 @@ from quorate.cluster.state_machine.tasks.commands import (
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.scheduling.judging import others_for
+from tests.workloads.flow_control.invariants import FlowPromises
+from tests.workloads.flow_control.tenants import TenantTurns
+from tests.workloads.retries.invariants import RetryPromises
 
 EXAMPLES = max(1, int(os.environ.get("QUORATE_TEST_EXAMPLES", "100")) // 10)
 STEPS = 60

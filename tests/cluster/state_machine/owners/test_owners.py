@@ -5,8 +5,6 @@ import random
 import pytest
 
 from quorate.base.values.rule_versions import NEWEST_VERSION
-from quorate.chaos.simulation.workloads.owners.clients import draw_change
-from quorate.chaos.simulation.workloads.owners.invariants import OwnerPromises
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
@@ -23,6 +21,8 @@ from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine.copying import copy_of, load
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.schedules.schedules import definition
+from tests.workloads.owners.clients import draw_change
+from tests.workloads.owners.invariants import OwnerPromises
 
 
 class Item:

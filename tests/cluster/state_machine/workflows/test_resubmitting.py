@@ -7,7 +7,6 @@ import pytest
 
 from quorate.base.values import payloads
 from quorate.base.values.rule_versions import NEWEST_VERSION
-from quorate.chaos.simulation.workloads.resubmits.invariants import bring_back, is_open_root
 from quorate.cluster import codec
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.archiving.part import SetArchive
@@ -32,6 +31,7 @@ from tests.cluster.state_machine.workflows.conftest import (
 )
 from tests.cluster.state_machine.workload import workflow_entries
 from tests.seeds import SEED
+from tests.workloads.resubmits.invariants import bring_back, is_open_root
 
 CHILDREN = ("paid", "declined", "quit", "waiting", "pending")
 
