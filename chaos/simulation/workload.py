@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 if TYPE_CHECKING:
+    from quorate.base.values.payloads import Stored
     from quorate.chaos.checkers.evidence import Evidence
     from quorate.chaos.simulation.clients.clients import Client
     from quorate.chaos.simulation.faults.generators import FaultGenerator
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.plan import Plan
     from quorate.chaos.simulation.runner import Simulation
     from quorate.cluster.state_machine.machine import StateMachine
-    from quorate.cluster.state_machine.payloads import Stored
 
 
 class WorkloadProfile(NamedTuple):

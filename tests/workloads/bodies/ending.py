@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from quorate.base.values.payloads import Stored
 from quorate.chaos.simulation.hosts.node import SCRUB_SECONDS
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.chaos.simulation.runner import COMPARISON_SECONDS, LIVENESS_SECONDS, Simulation
-from quorate.cluster.state_machine.payloads import Stored
 from tests.workloads.bodies.clients import Archivist
 from tests.workloads.bodies.invariants import (
     BACKED_UP,

@@ -9,16 +9,16 @@ from weakref import WeakKeyDictionary
 
 import msgpack
 
+from quorate.base.values.events import Event
+from quorate.base.values.payloads import JSON, Stored
+from quorate.base.values.step_values import StepPage
 from quorate.chaos.checkers.evidence import Evidence, SeenStep, StepList, Workflows
 from quorate.chaos.lab.history import FOREVER, Row, Type
 from quorate.chaos.simulation.evidence import newest_machine
 from quorate.chaos.simulation.history import History
 from quorate.chaos.simulation.runner import Simulation
-from quorate.cluster.state_machine.events import Event
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.payloads import JSON, Stored
-from quorate.cluster.state_machine.searches.queries import GetTask
-from quorate.cluster.state_machine.step_values import StepPage
+from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.workloads.bodies.invariants import BodyPromises
 from tests.workloads.messages.invariants import QUEUE as CHAT_QUEUE
