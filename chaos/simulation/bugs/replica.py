@@ -11,6 +11,7 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace, w
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
 from quorate.cluster.hooks import Hooks
 from quorate.cluster.raft.engine import Engine
+from quorate.cluster.replication.old_rules import OldRules
 from quorate.cluster.replication.proposals import Proposals
 from quorate.cluster.replication.read_index import AppliedWaiters
 from quorate.cluster.replication.sequencer import ForwardedBatch, Sequencer
@@ -56,7 +57,16 @@ def _read_unapplied(stack: ExitStack) -> None:
     async def at_once(self: AppliedWaiters, index: int, deadline: float) -> None:
         """Return without waiting."""
 
+    wait = AppliedWaiters.wait
+
+    # This loop needs the real wait. Otherwise it would never yield, and the run would hang.
+    async def wait_until_raised(self: OldRules, deadline: float) -> None:
+        while self._machine.has_old_rules:
+            self._engine.want_entries()
+            await wait(self._applied, self._engine.applied_index + 1, deadline)
+
     replace(stack, AppliedWaiters, "wait", lambda _original: at_once)
+    replace(stack, OldRules, "wait_until_raised", lambda _original: wait_until_raised)
 
 
 @planted(
