@@ -68,12 +68,12 @@ def test_what_belongs_to_a_feature_says_that_it_needs_a_clone(command_line, opti
 
 @pytest.mark.integration
 def test_the_processes_of_a_campaign_have_the_workloads(command_line):
-    options = ("--bug", "leases-without-steps", "--jobs", "2", *WORKLOADS)
+    options = ("--profile", "debounced", "--bug", "clock-read-in-apply", *WORKLOADS)
 
-    done = command_line.run("chaos", "simulate", *options)
+    done = command_line.run("chaos", "simulate", "--seeds", "1", "--jobs", "2", *options)
 
     assert done.returncode == 1
-    assert f"--bug leases-without-steps {' '.join(WORKLOADS)}" in done.stdout
+    assert f"quorate chaos replay 0 {' '.join(options)}" in done.stdout
 
 
 @pytest.mark.integration
