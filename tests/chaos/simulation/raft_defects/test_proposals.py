@@ -1,4 +1,8 @@
-"""Each proposal ends with its true outcome, and is applied once at most."""
+"""Each proposal ends with its true outcome, and is applied once at most.
+
+Stock pysyncobj applies an entry twice if a callback raises, and hangs on an entry that raises. It
+may also leave a forwarded command without an answer, or give it the answer to another one.
+"""
 
 import asyncio
 
@@ -16,7 +20,7 @@ from tests.chaos.simulation.stage import engine
 
 @pytest.mark.slow
 def test_a_forwarded_command_ends_whatever_happens_to_the_link(stage):
-    """D8. The link breaks with a command in flight, returns after 0.1 s, then fails forever."""
+    """The link breaks with a command in flight, returns after 0.1 s, then fails forever."""
     leader = stage.form()
     follower, _ = stage.others(leader)
     # Drop the forwarded command in flight.
@@ -49,7 +53,7 @@ def test_a_forwarded_command_ends_whatever_happens_to_the_link(stage):
 
 
 def test_a_callers_bug_does_not_apply_an_entry_twice(stage):
-    """D7. A callback that is notified of a commit raises an exception."""
+    """A callback that is notified of a commit raises an exception."""
     stage.may_go_wrong = True
     leader = stage.form()
 
@@ -75,7 +79,7 @@ def test_a_callers_bug_does_not_apply_an_entry_twice(stage):
 
 
 def test_a_watchers_bug_stops_its_node_and_does_not_apply_an_entry_twice(stage):
-    """D7. A bug in an observer of applied entries: the entry must not be applied again."""
+    """A bug in an observer of applied entries: the entry must not be applied again."""
     leader = stage.form()
     stage.may_fail.add(leader.name)
     applied: list[int] = []
@@ -103,7 +107,7 @@ def test_a_watchers_bug_stops_its_node_and_does_not_apply_an_entry_twice(stage):
 
 
 def test_a_bad_command_is_refused_and_those_after_it_go_on(stage):
-    """D7. An invalid command is refused, and the next one is applied."""
+    """An invalid command is refused, and the next one is applied."""
     leader = stage.form()
     for node in stage.nodes:
         bad = stage.call(node, lambda replica: replica.propose(Complete("unknown", 7, b"")))
@@ -117,7 +121,7 @@ def test_a_bad_command_is_refused_and_those_after_it_go_on(stage):
 
 
 def test_a_bug_in_apply_halts_only_the_node_that_has_it(stage):
-    """D7. Applying an entry raises an exception on one node, which must say so, and heal."""
+    """Applying an entry raises an exception on one node, which must say so, and heal."""
     leader = stage.form()
     follower, _ = stage.others(leader)
     stage.judge.corrupted.since[follower.name] = stage.world.now
@@ -135,7 +139,7 @@ def test_a_bug_in_apply_halts_only_the_node_that_has_it(stage):
 
 
 def test_what_is_no_command_never_reaches_the_log(stage):
-    """D7. A member forwards garbage, or a command that only a newer version knows.
+    """A member forwards garbage, or a command that only a newer version knows.
 
     If such a command reached the log, every node would crash on it at every start.
     """
@@ -154,7 +158,7 @@ def test_what_is_no_command_never_reaches_the_log(stage):
 
 
 def test_a_poisonous_command_halts_all_nodes_and_wedges_none(stage, monkeypatch):
-    """D7. A command raises an exception on every node: no node may continue without it.
+    """A command raises an exception on every node: no node may continue without it.
 
     Once the bug is fixed, the nodes execute that command, and continue with the next one.
     """
@@ -186,7 +190,7 @@ def test_a_poisonous_command_halts_all_nodes_and_wedges_none(stage, monkeypatch)
 
 @pytest.mark.slow
 def test_an_answer_to_an_earlier_request_reaches_no_later_one_after_a_restart(make_stage):
-    """D10. A follower restarts while the paused leader still has its old command."""
+    """A follower restarts while the paused leader still has its old command."""
     committed_old = 0
     for seed in range(6):
         stage = make_stage(seed)
@@ -217,7 +221,7 @@ def test_an_answer_to_an_earlier_request_reaches_no_later_one_after_a_restart(ma
 
 @pytest.mark.parametrize("reached", ["another follower", "nobody"])
 def test_a_forwarded_command_whose_leader_died_is_told_its_true_end(stage, reached):
-    """D8. The leader accepts a forwarded command and dies before it replies to the follower."""
+    """The leader accepts a forwarded command and dies before it replies to the follower."""
     leader = stage.form()
     follower, other = stage.others(leader)
     stage.run(0.5)
