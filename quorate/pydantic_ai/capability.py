@@ -52,9 +52,6 @@ from quorate.worker.steps.step import StepOptions
 
 Deps = TypeVar("Deps")
 
-# Unless its events are streamed, Pydantic AI calls the tools at the end of a `with` block.
-adapters.working_at_exit.add("pydantic_ai")
-
 
 class QuorateDurability(durable.BaseDurabilityCapability[Deps]):
     """Saves each call of a model or a tool as a step, if the agent is called in a task."""

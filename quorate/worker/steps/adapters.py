@@ -34,7 +34,6 @@ from quorate.worker.context import Context, NotStarted
 from quorate.worker.steps import conditions, workflow
 from quorate.worker.steps.core.journal import Saved, is_explicit_step
 from quorate.worker.steps.errors import SavedError
-from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Loading, Note, Single, StepsChanged
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.running import functions
@@ -43,7 +42,6 @@ from quorate.worker.steps.step import Step
 
 checked_options, sleep_fields = workflow.checked_options, workflow.sleep_fields
 base_of, on_nested_step = step_values.base_of, functions.on_nested_step
-working_at_exit = blocks.working_at_exit
 Objection = conditions.Objection
 
 

@@ -21,9 +21,8 @@ _CATCHES = dis.opmap.get("PUSH_EXC_INFO", 0)  # Each `try` and each `with` compi
 _EXITS = ("__exit__", "__aexit__")
 _WORKER_PREFIX = "quorate.worker."
 _CODES_MAX = 4_096
-
-# The packages whose generators do ordinary work when a `with` block ends. Adapters add theirs.
-working_at_exit: set[str] = set()
+# Unless its events are streamed, this package calls an agent's tools at the end of a `with` block.
+_WORKS_AT_EXIT = "pydantic_ai"
 
 
 class _Blocks:
@@ -119,9 +118,9 @@ def cleaning(frames: Iterable[FrameType]) -> FrameType | None:
     called = None
     for frame in frames:
         if _blocks_of(frame).cleans_up(frame):
-            # `contextlib` resumes a generator in its `__exit__`. For some, that is no cleanup.
+            # `contextlib` resumes a generator in its `__exit__`. For an agent, that is no cleanup.
             is_in_contextlib = _package_of(frame) == "contextlib"
-            if not (called and is_in_contextlib and _package_of(called) in working_at_exit):
+            if not (called and is_in_contextlib and _package_of(called) == _WORKS_AT_EXIT):
                 return frame
         called = frame
     return None
