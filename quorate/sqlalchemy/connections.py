@@ -92,9 +92,15 @@ class Connections:
 
 
 def has_connector(engine: sa.Engine) -> bool:
-    """Whether the engine is async, and the application's own code opens its connections."""
-    creator = getattr(engine.pool._creator, "__module__", None)
-    return engine.dialect.is_async and creator != "sqlalchemy.engine.create"
+    """Whether the engine is async, and the application's own code opens its connections.
+
+    SQLAlchemy has no public way to ask this, and neither answer is safe to assume: a connector may
+    fail on the outbox's loop, and other engines must deliver while the application's loop is
+    blocked. So this reads the pool's function, which `create_engine` defines unless it gets one.
+    """
+    if not engine.dialect.is_async:
+        return False
+    return getattr(engine.pool._creator, "__module__", None) != "sqlalchemy.engine.create"
 
 
 class _LoopUnavailable(Exception):
