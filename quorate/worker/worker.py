@@ -46,12 +46,12 @@ from quorate.worker.processes.process_resources import open_where_needed
 from quorate.worker.runs import hung_runs
 from quorate.worker.runs.blocked_runs import BlockedRuns
 from quorate.worker.runs.contexts import RunListener
+from quorate.worker.runs.decimals import copy_decimal_context, has_decimal_context
 from quorate.worker.runs.handler_threads import HandlerThreads
 from quorate.worker.runs.large_values import LargeValues, has_large_results, without_steps
 from quorate.worker.runs.open_resources import Resources, WorkerResources, stop_requested
 from quorate.worker.runs.places import LONG_RUN_SECONDS
 from quorate.worker.runs.run_logs import LOGGER_HANDLE, log_end
-from quorate.worker.runs.run_variables import copy_decimal_context, has_decimal_context
 from quorate.worker.runs.sentry_scopes import in_own_scopes, modules_that_set_up
 from quorate.worker.runs.thread_pools import POOL_SUBMIT
 from quorate.worker.runs.traces import traced

@@ -7,7 +7,6 @@ The worker logs a failure after the middleware has ended, and may have reset its
 from __future__ import annotations
 
 import contextvars
-import decimal
 import sys
 from collections.abc import Iterator
 from contextvars import ContextVar
@@ -35,16 +34,6 @@ def restored(
     return variables
 
 
-def has_decimal_context() -> bool:
-    """Whether the program has used `decimal`, whose context all runs would then share."""
-    return any(isinstance(value, decimal.Context) for value in contextvars.copy_context().values())
-
-
-def copy_decimal_context(_subject: object) -> None:
-    """Middleware that keeps a run's precision and rounding from reaching other runs."""
-    decimal.setcontext(decimal.getcontext().copy())
-
-
 def portable() -> Iterator[Portable]:
     """The current strings and integers of the variables that another process can find by name."""
     for variable, value in contextvars.copy_context().items():
@@ -61,6 +50,13 @@ def adopt(module: str, name: str, value: str | int) -> None:
 
 @lru_cache(maxsize=1024)
 def _place_of(variable: ContextVar[object]) -> tuple[str, str] | None:
+    """A module that has *variable* at its top level, and its name there. Each is searched once.
+
+    Python offers no other way to find the same variable in another process: it cannot be pickled,
+    does not know its module, and its `name` is only a label. The middleware's module is not enough,
+    because a library may own the variable. Without the search, the line about a failure would
+    silently lack the request's id.
+    """
     for module_name, module in list(sys.modules.items()):
         for name, value in list(getattr(module, "__dict__", {}).items()):
             if value is variable:
