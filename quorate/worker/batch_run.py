@@ -26,7 +26,7 @@ from quorate.worker.outcomes import (
     failure,
 )
 from quorate.worker.runs.contexts import RunListener
-from quorate.worker.runs.failed_runs import judge_start
+from quorate.worker.runs.failed_starts import judge_start
 from quorate.worker.runs.large_values import LargeValues
 from quorate.worker.runs.traces import span_of_item
 from quorate.worker.session.actions import Object

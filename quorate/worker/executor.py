@@ -43,7 +43,8 @@ from quorate.worker.readings import ambiguities
 from quorate.worker.resources import Resource
 from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, unless_stalled, with_steps
 from quorate.worker.runs.contexts import Reporter, RunListener, context_of
-from quorate.worker.runs.failed_runs import after_failure_record, judge_start, log_failed, log_stop
+from quorate.worker.runs.failed_runs import after_failure_record, log_failed, log_stop
+from quorate.worker.runs.failed_starts import judge_start
 from quorate.worker.runs.garbage import GARBAGE, free_variables
 from quorate.worker.runs.handler_threads import HandlerThread, HandlerThreads, Job
 from quorate.worker.runs.kept_logs import keep_logs

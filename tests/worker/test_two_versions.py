@@ -19,7 +19,7 @@ import pytest
 from quorate import Client
 from quorate.client.errors import TaskFailed
 from quorate.testing.cluster import MemoryCluster
-from quorate.worker.runs import failed_runs
+from quorate.worker.runs import failed_starts
 from tests.waiting import wait_until
 from tests.worker.working import working
 
@@ -160,7 +160,7 @@ async def test_a_wrong_call_by_hand_says_at_once_what_does_not_fit(
 async def test_data_that_no_program_has_checked_fails_after_a_few_tries(
     url: str, client: Client, load: Load, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(failed_runs, "UNCHECKED_STARTS_MAX", 2)
+    monkeypatch.setattr(failed_starts, "UNCHECKED_STARTS_MAX", 2)
     async with working(url, load(NEW).greet):
         wrong = await client.submit("greet", {"nmae": "World"})
         newer = await client.submit(load(RENAMED).greet, "World", greeting="Good morning")
