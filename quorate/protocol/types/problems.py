@@ -44,6 +44,8 @@ class WorkProblem(TypedDict):
     tenant_count: Count
     tenants: Annotated[list[NamedCount], "The five with the most tasks."]
     filters: Annotated[list[WorkFilter], "Together they find its tasks, and perhaps others."]
+    # The fields above apply to every kind. Those below are None or 0 for the kinds that they do not
+    # name. They are never left out, because programs may read any field without checking `kind`.
     error: Annotated[str | None, "For `failing_tasks` and `held_key`: an example."]
     retrying: Annotated[Count, "For `failing_tasks`: how many tasks wait for another attempt."]
     failed: Annotated[Count, "For `failing_tasks`: the dead letters of the last day."]
