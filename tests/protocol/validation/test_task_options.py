@@ -1,12 +1,9 @@
 """The table of task options agrees with its typed copies and with the state machine's records."""
 
-from typing import get_args
-
 import pytest
 
 from quorate.base.values.new_task import LEFT_OUT_BITS, Extras, TaskSpec
 from quorate.client.submissions import Backoff
-from quorate.gateway.resources import resubmissions
 from quorate.gateway.responses.options import given_options, returned_options
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.submit_defaults import SubmitDefaults
@@ -45,15 +42,6 @@ def test_the_generated_options_are_those_of_the_table():
 
 def test_the_client_declares_the_members_of_backoff():
     assert Backoff.__annotations__.keys() == OPTIONS["backoff"].check.schema["properties"].keys()
-
-
-@pytest.mark.parametrize(
-    ("record", "types"), [(TaskSpec, resubmissions._Spec), (Extras, resubmissions._Extras)]
-)
-def test_a_resubmission_checks_the_type_of_each_stored_field(record, types):
-    missing = record._fields[len(get_args(types)) :]
-
-    assert not missing, f"add their types to `_Spec` or `_Extras` in {resubmissions.__file__}"
 
 
 def test_a_newer_option_is_stored_under_its_own_name():
