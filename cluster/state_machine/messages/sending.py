@@ -1,6 +1,9 @@
 """Sends a message: one command finds or submits the task with a unique key, and signals it.
 
-The message's id is the submission's idempotency key, so it is still known after its task has gone.
+1. A message whose id is known changes nothing. The id is stored as the submission's idempotency
+   key, so it is still known after its task has gone.
+2. Any other message goes to the unfinished task with its unique key, or else to a new task.
+3. All refusals come before the first change, so no task is submitted without its message.
 """
 
 from __future__ import annotations
@@ -89,9 +92,7 @@ def send(state: State, command: Send) -> Sent | Refused:
     if refused := state.of(Maintenance).refuse_submission([submitted.spec.type]):
         return refused
     require_looked_up(state, command.tasks, command.visible)
-    (new,) = state.of(OptionsByType).apply(command.tasks)
-    visible = None if command.visible is None else (*command.visible, new.spec.queue)
-    (new,) = origins.recorded(state, (new,), visible)
+    new, visible = _as_stored(state, command)
     keys = _keys_of(state, new, submitted.spec.queue, command.name)
     for key in keys:
         if earlier := idempotency_keys.find_key(state, key, visible):
@@ -102,11 +103,26 @@ def send(state: State, command: Send) -> Sent | Refused:
     if refused := _refusal(state, new, found, visible, command.payload):
         return refused
 
-    # Workers with earlier versions of replays do not say which messages they have read.
-    spec = submitted.spec._replace(replay=THIRD_REPLAY)
-    submitted = submitted._replace(spec=spec, idempotency=keys[0] if keys else None)
-    if found is not None:
+    if found is not None:  # `submit` must find the same task.
         submitted = duplicates.as_duplicate(submitted, tenant_of(new))
+    return _deliver(state, command, submitted._replace(idempotency=keys[0] if keys else None))
+
+
+def _as_stored(state: State, command: Send) -> tuple[NewTask, Patterns]:
+    """The task as `submit` would store it, and the queues in which to look for an equal one.
+
+    The type's options may change its queue, and its origin may give it a tenant.
+    """
+    (new,) = state.of(OptionsByType).apply(command.tasks)
+    visible = None if command.visible is None else (*command.visible, new.spec.queue)
+    (new,) = origins.recorded(state, (new,), visible)
+    return new, visible
+
+
+def _deliver(state: State, command: Send, submitted: NewTask) -> Sent | Refused:
+    """Submit the task, even as a duplicate, which stores the message's id. Then signal it."""
+    # Workers with earlier versions of replays do not say which messages they have read.
+    submitted = submitted._replace(spec=submitted.spec._replace(replay=THIRD_REPLAY))
     reply = submissions.submit(state, Submit((submitted,), command.visible))
     if isinstance(reply, Refused):
         return reply
@@ -131,31 +147,41 @@ def _keys_of(state: State, new: NewTask, named_queue: str, name: str) -> list[Id
     which older rules have stored, lacks the name, the type, the queue and a derived tenant.
     """
     key = new.idempotency
-    if key is None or state.machine_version < NAMED_IDS_FROM:
-        return [] if key is None else [key]
+    if key is None:
+        return []
+    if state.machine_version < NAMED_IDS_FROM:
+        return [key]
     scopes = [""]
     if duplicates.is_scoped(state, new, _unique_of(new)):
         types = state.of(OptionsByType).names_of(new.spec.type)
         scopes = [f"{named_queue} {tenant_of(new) or ''}\n{type_}" for type_ in types]
     scoped = [key._replace(key=f"{key.key} {name}#{scope}") for scope in scopes]
-    slots = [slot_of(each.key) for each in scoped]
+    _require_keys(state, scoped)
+    return [*scoped, key]
+
+
+def _require_keys(state: State, keys: list[Idempotency]) -> None:
+    """Raise `NotLookedUp` unless the archive was searched for these keys, and for their tasks."""
+    slots = [slot_of(key.key) for key in keys]
     lookups.require(state, [KEY_PREFIX + slot for slot in slots])
     known = [record.task_id for slot in slots for record in lookups.known_keys(state, slot)]
     lookups.require(state, known)
-    return [*scoped, key]
 
 
 def _refusal(
     state: State, new: NewTask, task: Task | None, visible: Patterns, content: bytes
 ) -> Refused | None:
-    """Refuse now if storing the message would fail, so that no task is submitted without it."""
-    unique = _unique_of(new)
-    if duplicates.is_scoped(state, new, unique):
-        part = None if task else duplicates.foreign_part(state, new, unique, visible)
-    else:
-        part = "tenant" if task and task.spec.tenant != new.spec.tenant else None
-    if part is not None:
+    """Why the message cannot go to the equal *task*, or to *new* if there is no such task."""
+    if part := _foreign_part(state, new, task, visible):
         return Refused(Refusal.ID_CONFLICT, _FOREIGN[part])
     if task is None:
         return signals.lack_of_space(state, new.id, Steps(0), content)
     return signals.lack_of_space(state, task.id, steps_of(task) or Steps(0), content)
+
+
+def _foreign_part(state: State, new: NewTask, task: Task | None, visible: Patterns) -> str | None:
+    """Say "type" or "tenant" if the unique key belongs only to a task that differs in that."""
+    unique = _unique_of(new)
+    if duplicates.is_scoped(state, new, unique):  # Then a foreign task is never the equal one.
+        return None if task else duplicates.foreign_part(state, new, unique, visible)
+    return "tenant" if task and task.spec.tenant != new.spec.tenant else None
