@@ -1,6 +1,17 @@
 """Turns asyncio's timeouts around steps into sleeps, so that they last, and replay in order.
 
-Most timeouts never fire. So a sleep is saved only when its time has come, or the run ends before.
+A replay has other timing. If the clock decided, one run could take the path for `TimeoutError`, and
+the next get the step's result. So a timeout around a step fires only when a saved sleep has ended,
+whose position decides alike in each run. Most timeouts never fire, so that sleep is saved late:
+
+    name_new    The timer gets a sleep, which has a name but is not saved.
+    defers      The timer's time has come, and it is held back.
+    save_due    The sleep of such a timer is saved, with no time left.
+    save_all    The run is about to be suspended. The sleep is saved with the time that is left.
+    end         It is the turn of the sleep's end, and the timer fires.
+    forget      The timer has gone, at any of these stages. A saved sleep is cancelled.
+
+`asyncio.sleep` gets no saved sleep, and neither do timeouts beyond the limits below. Both warn.
 """
 
 from __future__ import annotations
@@ -49,25 +60,16 @@ class Timeouts:
         self._replay = replay
         self.activity = activity
         self._order = order
-        self._by_timer: dict[Timer, Timeout] = {}
-        self._due: dict[Timer, None] = {}
-        # Those whose sleep is saved or queued. It is an ordered set: all values are True.
-        self._saved: dict[Timeout, bool] = {}
-        self._uses: Counter[str] = Counter()
+        self._by_timer: dict[Timer, Timeout] = {}  # The timers that have a sleep.
+        self._due: dict[Timer, None] = {}  # Those that are held back, with or without a sleep.
+        self._saved: dict[Timeout, None] = {}  # The sleeps that are saved or queued, in order.
+        self._uses: Counter[str] = Counter()  # How many sleeps are named after each anchor.
         self._fired = 0
 
     @property
     def needs_cluster(self) -> bool:
         """Whether the end of a sleep must reach this run, which cannot be suspended for it."""
         return bool(self._due or (self._saved and self._replay.running)) and self._may_save()
-
-    def _may_save(self) -> bool:
-        """A run that may be on the wrong path of a patch must leave nothing behind."""
-        # 1. A run on the wrong path saves the sleep of a timeout, and is then refused.
-        # 2. No run on the right path comes to that sleep, so it would look like a missing step.
-        if not self._order.timeouts or self._replay.matching.holds_back(math.inf):
-            return False
-        return not (self._replay.rules.keeps_one_path and self._replay.patches.conflict())
 
     def name_new(self) -> None:
         """Give each new timeout a sleep. Its name must not depend on the order of the branches.
@@ -81,34 +83,21 @@ class Timeouts:
         self.activity.new_timeouts = {}
         anchors = self._anchors(self._order.fresh)
         for timer in new:
-            anchor = anchors.get(timer.task, self._replay.latest).removeprefix(TIMER_PREFIX)
-            anchor = anchor.replace("#", " ")[:_ANCHOR_CHARACTERS_MAX]
-            self._uses[anchor] += 1
-            step = Note(f"{TIMER_PREFIX}{anchor}#{self._uses[anchor]}", "sleep")
-            self._replay.matching.add(step)
-            timeout = self._by_timer[timer] = Timeout(step, timer)
-            self._order.timeouts[timeout] = None
-            self._order.fresh.append(timeout)
-            if step.name in self._replay.saved:
-                self._saved[timeout] = True
-            if timer.is_due:
-                self._due[timer] = None
+            self._add_sleep(timer, anchors.get(timer.task, self._replay.latest))
 
     def defers(self, timer: Timer) -> bool:
         """Hold back a due timer if it must wait for its saved sleep. Returns whether it is held."""
         replay = self._replay
-        # 1. A timeout fires by the clock, and the handler takes the path for `TimeoutError`.
-        # 2. A replay has other timing, so it could get the step's result and take the other path.
-        # 3. So the timer waits for a saved sleep, whose position decides alike in each run.
-        if timer in self._by_timer:  # `name_new` has given it a sleep.
-            is_deferred = bool(replay.waits) or replay.phases.cancellation != "cancelling"
-        else:
-            is_deferred = bool(replay.waits) and not timer.is_sleep and self._fired < FIRED_MAX
-            if replay.waits and not is_deferred:
-                replay.backlog.warn(_TIMER_WARNING if timer.is_sleep else _FULL_WARNING)
-        if is_deferred:
-            self._due[timer] = None
-        return is_deferred
+        if timer in self._by_timer:
+            if not replay.waits and replay.phases.cancellation == "cancelling":
+                return False
+        elif not replay.waits:  # It races against no step.
+            return False
+        elif timer.is_sleep or self._fired >= FIRED_MAX:  # It will get no sleep.
+            replay.backlog.warn(_TIMER_WARNING if timer.is_sleep else _FULL_WARNING)
+            return False
+        self._due[timer] = None
+        return True
 
     def save_due(self) -> None:
         """Queue the sleeps of the timers whose time has come."""
@@ -151,12 +140,34 @@ class Timeouts:
         self._due.pop(timer, None)
         if (timeout := self._by_timer.pop(timer, None)) is not None:
             del self._order.timeouts[timeout]
-            if self._saved.pop(timeout, False):
+            if timeout in self._saved:
+                del self._saved[timeout]
                 self._replay.cancel(timeout.sleep)
+
+    def _add_sleep(self, timer: Timer, anchor: str) -> None:
+        anchor = anchor.removeprefix(TIMER_PREFIX).replace("#", " ")[:_ANCHOR_CHARACTERS_MAX]
+        self._uses[anchor] += 1
+        step = Note(f"{TIMER_PREFIX}{anchor}#{self._uses[anchor]}", "sleep")
+        self._replay.matching.add(step)
+        timeout = self._by_timer[timer] = Timeout(step, timer)
+        self._order.timeouts[timeout] = None
+        self._order.fresh.append(timeout)
+        if step.name in self._replay.saved:  # An earlier run has saved it.
+            self._saved[timeout] = None
+        if timer.is_due:
+            self._due[timer] = None
+
+    def _may_save(self) -> bool:
+        """A run that may be on the wrong path of a patch must leave nothing behind."""
+        # 1. A run on the wrong path saves the sleep of a timeout, and is then refused.
+        # 2. No run on the right path comes to that sleep, so it would look like a missing step.
+        if not self._order.timeouts or self._replay.matching.holds_back(math.inf):
+            return False
+        return not (self._replay.rules.keeps_one_path and self._replay.patches.conflict())
 
     def _save(self, timeout: Timeout, seconds: float) -> None:
         if timeout not in self._saved:
-            self._saved[timeout] = True
+            self._saved[timeout] = None
             timeout.sleep.is_started = True
             self._replay.backlog.add(timeout.sleep, {"sleep": round(seconds, 3)})
 
