@@ -14,7 +14,7 @@ from quorate.base.values.new_task import NewTask, Notify
 from quorate.base.values.payloads import JSON, MSGPACK
 from quorate.cluster.replication.body_reads import BodyReads
 from quorate.cluster.state_machine import search_cache
-from quorate.cluster.state_machine.archive import blocks, rows, scan
+from quorate.cluster.state_machine.archive import block_reader, blocks, rows
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
@@ -78,7 +78,7 @@ def untidy(large):
 
 @pytest.fixture(autouse=True)
 def short_steps(monkeypatch):
-    for module in (queries, scan, causes):
+    for module in (queries, block_reader, causes):
         monkeypatch.setattr(module, "EXAMINED_MAX", 100)
 
 
