@@ -1,10 +1,12 @@
-"""Which resumes the rules before `SAFE_RESUME_FROM` refuse. It changes nothing."""
+"""What the retries before `SAFE_RESUME_FROM` refuse, and which steps they lose."""
 
 from __future__ import annotations
 
+from quorate.base.values.rule_versions import KEPT_CANCEL_FROM
 from quorate.base.values.step_values import CANCEL, StepKind
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.steps import compensations, step_losses
 
@@ -16,6 +18,16 @@ def obstacle(task: Task, start: Step | None, command: Retry) -> str | None:
         return f"task {task.id} cannot go forward, because {reason}" if reason else None
     is_undone = command.is_resume and compensations.has_compensated(task)
     return f"task {task.id} has compensated, so it cannot go on" if is_undone else None
+
+
+def lost_steps(state: State, steps: Steps, start: Step | None, *, goes_forward: bool) -> list[Step]:
+    """Like `step_losses.resumed_steps`, for these rules and for retries that are no resumes."""
+    if start is not None and goes_forward:
+        return step_losses.unfinished_steps(steps, start)
+    lost = step_losses.lost_steps(steps, start, is_resume=steps.is_resume)
+    if steps.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
+        return step_losses.spare_cancel(lost)
+    return lost
 
 
 def _forward_obstacle(task: Task, start: Step) -> str | None:

@@ -58,7 +58,11 @@ from quorate.cluster.state_machine.tasks import leases, restoring, transitions, 
 from quorate.cluster.state_machine.tasks.queries import first_status
 from quorate.cluster.state_machine.workflows import kept_children
 from quorate.cluster.state_machine.workflows.records import Workflows
-from quorate.cluster.state_machine.workflows.steps import family, step_retries, steps
+from quorate.cluster.state_machine.workflows.steps import (
+    family,
+    resumable_children,
+    steps,
+)
 
 
 def _described(command: Resubmit) -> dict[str, Any]:
@@ -113,7 +117,7 @@ def add_discarded(state: State, task: Task, discarded: DiscardedStep) -> None:
         steps.grow(state, task, task_steps, 0 if name in counts else sizes.name_bytes(name))
         counts[name] = discarded.times
     if discarded.child is not None:
-        step_retries.set_resumable(state, task, task_steps, name, Resumable(*discarded.child))
+        resumable_children.set_resumable(state, task, task_steps, name, Resumable(*discarded.child))
 
 
 def _forget_cancellations(state: State, changes: Resubmit) -> None:

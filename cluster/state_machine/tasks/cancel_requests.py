@@ -55,6 +55,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     dormancy,
     family,
     reopening,
+    resumable_children,
     step_losses,
     step_retries,
     steps,
@@ -213,7 +214,7 @@ def _withdraw(state: State, parent: Task | None, task: Task) -> bool:
         reopening.reopen(state, parent, step, [])  # So that the parent sees the child as cancelled.
         if not parent.status.is_final:
             reopening.tell(state, parent, step)
-    step_retries.set_resumable(state, parent, parent_steps, step.name, None)
+    resumable_children.set_resumable(state, parent, parent_steps, step.name, None)
     step.fate = WITHDRAWN
     return is_unanswered or not was_withdrawn
 
@@ -235,7 +236,9 @@ def _withdraw_resumable(state: State, parent: Task, child: Task) -> None:
     earlier = (known.resumable or {}).get(name)
     if earlier is not None and earlier.task_id == child.id and earlier.stake < ERASURE_AT_STAKE:
         restoring.restore(state, parent)
-        step_retries.set_resumable(state, parent, known, name, earlier._replace(stake=UNWANTED))
+        resumable_children.set_resumable(
+            state, parent, known, name, earlier._replace(stake=UNWANTED)
+        )
 
 
 def _leave_dependency(state: State, task: Task) -> bool:

@@ -63,8 +63,8 @@ from quorate.cluster.state_machine.workflows.steps import (
     settling,
     step_attempts,
     step_limits,
-    step_retries,
     step_space,
+    step_traces,
     steps,
     warning_texts,
 )
@@ -185,7 +185,7 @@ def _save(
     _add(state, task, command, new_steps, ancestors, plan.resumed)
     for new in new_steps:
         if task_steps is not None and BEGUN_PREFIX + new.name in task_steps.by_name:
-            step_retries.warn_of_kept_key(state, task, task_steps, task_steps.by_name[new.name])
+            step_traces.warn_of_kept_key(state, task, task_steps, task_steps.by_name[new.name])
     return None
 
 

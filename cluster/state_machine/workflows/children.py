@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     erased_children,
     forwarding,
     holds,
+    resumable_children,
     step_losses,
     step_output,
     step_retries,
@@ -128,7 +129,7 @@ def add(
             steps.add_ended(state, parent, step, StepStatus.FAILED, StepOutcome(error=error))
         steps.announce(state, parent, step)
     if replaced:
-        step_retries.give_up_children(state, parent, parent_steps, replaced)
+        resumable_children.give_up_children(state, parent, parent_steps, replaced)
         step_output.replace_children(state, parent, replaced)
     for child in resumed_children:
         _resume(state, child, step_retries.options_of(state, ancestors))
@@ -142,8 +143,8 @@ def _attach(state: State, parent: Task, step: Step, child: Task | None) -> list[
     steps.add_open(state, parent, step)
     if child and not child.status.is_final:  # It is being cancelled, so it stays resumable.
         return []
-    step_retries.set_resumable(state, parent, parent_steps, step.name, None)
-    is_safe = step_retries.is_safe_resume(state, parent_steps)
+    resumable_children.set_resumable(state, parent, parent_steps, step.name, None)
+    is_safe = step_losses.is_safe_resume(state, parent_steps)
     if child and (step_losses.can_resume(child) or not is_safe):
         return [child]
     step.fate = WITHDRAWN
@@ -179,7 +180,7 @@ def _end_erased(state: State, parent: Task, step: Step) -> bool:
         return False
     step.task_id = earlier.task_id
     outcome = erased_children.outcome_of(earlier.task_id)
-    step_retries.set_resumable(state, parent, parent_steps, step.name, None)
+    resumable_children.set_resumable(state, parent, parent_steps, step.name, None)
     steps.add_ended(state, parent, step, StepStatus.CANCELLED, outcome)
     steps.announce(state, parent, step)
     return True

@@ -64,6 +64,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     family,
     headroom,
+    resumable_children,
     step_losses,
     step_retries,
     steps,
@@ -112,7 +113,7 @@ def plan(
     """
     lineage = family.lineage(state, task)
     resumable, visible = task_steps.resumable or {}, task_steps.visible
-    is_safe = step_retries.is_safe_resume(state, task_steps)
+    is_safe = step_losses.is_safe_resume(state, task_steps)
     anew = {id_: None for above in lineage for id_ in steps.of(state, above).anew if not is_safe}
     keeps_keys = step_retries.options_of(state, lineage).keeps_keys
     candidates = [
@@ -256,7 +257,7 @@ def stop(state: State, task: Task, stops: list[Stop]) -> None:
     recorded = stops if shows_all else stops[:_NAMED_MAX]
     for stopped in recorded:
         _add_stopped_step(state, task, task_steps, stopped)
-        step_retries.set_resumable(state, task, task_steps, stopped.step.name, None)
+        resumable_children.set_resumable(state, task, task_steps, stopped.step.name, None)
     if len(lineage) > 1:
         _pass_up(state, lineage[1], task, stops[0].task_id, stops[0].reason)
     cancellation.abort(state, task, FAILED, error)
@@ -282,12 +283,12 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
     parent_steps = steps.of(state, parent)
     if step.status is StepStatus.COMPLETED:
         if parent_steps.resumable:
-            step_retries.set_resumable(state, parent, parent_steps, step.name, None)
+            resumable_children.set_resumable(state, parent, parent_steps, step.name, None)
         return
     step.stake = max(step.stake, step_losses.stake_of(child))
     is_resumable = step.name in (parent_steps.resumable or ())
     # Such a child obeys a cancel from before the resume. A person's own cancel is noted already.
-    is_overridden = is_resumable and step_retries.is_safe_resume(state, parent_steps)
+    is_overridden = is_resumable and step_losses.is_safe_resume(state, parent_steps)
     is_cancelled = step.status is StepStatus.CANCELLED and not is_overridden
     if is_cancelled and state.machine_version >= CHILD_RETRIES_FROM:
         _note_withdrawal(state, step, child)
@@ -496,4 +497,4 @@ def _pass_up(state: State, parent: Task, child: Task, task_id: str, reason: str)
 
 def _note_stop(state: State, parent: Task, step: Step, task_id: str, reason: str) -> None:
     earlier = Resumable(step.task_id or "", stop=(task_id, reason))
-    step_retries.set_resumable(state, parent, steps.of(state, parent), step.name, earlier)
+    resumable_children.set_resumable(state, parent, steps.of(state, parent), step.name, earlier)

@@ -36,9 +36,9 @@ from quorate.cluster.state_machine.workflows.commands import Restart, Suspend
 from quorate.cluster.state_machine.workflows.steps import (
     headroom,
     later_signals,
+    resumable_children,
     signal_reads,
     step_output,
-    step_retries,
     steps,
 )
 
@@ -247,7 +247,7 @@ def _start_over(state: State, task: Task, task_steps: Steps, read: dict[str, int
             unread.append((name, step))
         elif step.kind is not StepKind.CANCEL and not step.is_dependency:
             lost.append(step)
-    step_retries.give_up_children(state, task, task_steps, list(task_steps.resumable or ()))
+    resumable_children.give_up_children(state, task, task_steps, list(task_steps.resumable or ()))
     steps.discard(state, task, lost)
     counts: dict[str, int] = {}
     renamed: dict[str, str] = {}

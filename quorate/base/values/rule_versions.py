@@ -127,7 +127,7 @@ MESSAGES_FROM: Final = 6
 # state stores advise a retry that keeps them.
 BULK_KEYS_FROM: Final = 8
 # A retry that keeps the keys treats failed functions like those with an unknown outcome, so they
-# leave traces. It counts discarded notes like any other retry (`step_retries.py`).
+# leave traces. It counts discarded notes like any other retry (`step_counts.py`).
 KEPT_TRACES_FROM: Final = 8
 
 # Changed behaviour. Under earlier rules, the same command has another effect, so the code has both.
@@ -272,7 +272,7 @@ OWN_QUEUES_FROM: Final = 10
 # The cluster records which applications declare a task type (`owners/declared_types.py`).
 DECLARED_TYPES_FROM: Final = 10
 # A worker can propose the id of a child. A retry counts each discarded step of a child, so that a
-# child that starts anew gets another id (`workflows/children.py`, `step_retries.py`).
+# child that starts anew gets another id (`workflows/children.py`, `step_counts.py`).
 CHILD_IDS_FROM: Final = 10
 # A resume from a step can keep the step keys or the signals. Its groups differ by what began the
 # compensation, and by filters it takes one run of a schedule that allows no overlap

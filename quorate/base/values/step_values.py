@@ -32,7 +32,7 @@ SECOND_REPLAY: Final = 2  # That of Quorate 0.4.0.
 # With this version, the cluster treats a workflow differently in these ways:
 # - The step of a child that a worker cancels stays open until the child has ended (`adding.py`).
 # - If the workflow has a patch, a retry leaves a trace of each step that it discards
-#   (`step_retries.py`).
+#   (`step_traces.py`).
 # - A retry resumes children in place (`resuming.py`), and a function whose outcome is unknown keeps
 #   its key.
 THIRD_REPLAY: Final = 3  # That of Quorate 0.5.0 to 0.9.0.

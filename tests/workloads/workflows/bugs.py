@@ -47,9 +47,9 @@ from quorate.cluster.state_machine.workflows.steps import (
     family,
     forwarding,
     holds,
+    step_counts,
     step_losses,
     step_output,
-    step_retries,
     step_space,
     steps,
     urgency,
@@ -106,7 +106,7 @@ def field_bug(
 
 # Saved steps.
 
-skip_bug(step_retries, "_renew_keys", "step-keys-reused", "a discarded step gets a new step key")
+skip_bug(step_counts, "renew_keys", "step-keys-reused", "a discarded step gets a new step key")
 skip_bug(runs, "reset_attempts", "attempts-not-reset", "attempts count anew after a step")
 skip_bug(leases, "restart_timeout", "timeouts-not-reset", "a timeout counts anew after a step")
 field_bug(Register, "any-worker-replays", "only suitable workers get steps", runs_steps=True)

@@ -12,8 +12,9 @@ from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     erased_children,
     reopening,
+    step_counts,
     step_losses,
-    step_retries,
+    step_traces,
     steps,
 )
 from tests.workloads.workflows import bugs as workflows
@@ -27,14 +28,14 @@ skip_bug = partial(workflows.skip_bug, profile=PROFILE)
 skip_bug(reopening, "tell", "failures-stay-known", "a parent learns that its child is retried")
 skip_bug(reopening, "detach", "lone-children-resumed", "a child that ran alone stays alone")
 skip_bug(erased_children, "note", "erased-children-return", "no retry revives an erased child")
-skip_bug(step_retries, "warn_of_kept_key", "keys-shared-silently", "a key with other inputs warns")
+skip_bug(step_traces, "warn_of_kept_key", "keys-shared-silently", "a key with other inputs warns")
 field_bug(AddSteps, "stops-come-early", "a stop waits for further children", has_more=False)
 field_bug(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
 field_bug(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
 field_bug(AddSteps, "child-ids-random", "a child gets the proposed id", proposed_ids=())
 
 
-@bug_in(step_retries, "_counted_children", "child-ids-reused", "a new child has a new id")
+@bug_in(step_counts, "counted_children", "child-ids-reused", "a new child has a new id")
 def _child_ids_reused(original: Any, state: Any, task: Any, record: Any, lost: Any) -> list[str]:
     counted = original(state, task, record, lost)
     return [name for name in counted if name in (record.resumable or ())]
@@ -62,7 +63,7 @@ def _stops_hold_siblings(*_args: Any) -> dict[str, None]:
     return {}
 
 
-@bug_in(step_retries, "_may_have_had_effect", "kept-keys-untraced", "a kept key leaves a trace")
+@bug_in(step_traces, "_may_have_had_effect", "kept-keys-untraced", "a kept key leaves a trace")
 def _kept_keys_untraced(original: Any, state: Any, task: Any, record: Any, step: Any) -> bool:
     has_raised = step_losses.needs_new_key(task, step, keeps_keys=False)
     return not has_raised and original(state, task, record, step)

@@ -17,9 +17,11 @@ from quorate.cluster.state_machine.workflows import adding, endings
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
 from quorate.cluster.state_machine.workflows.steps import (
     step_attempts,
+    step_counts,
     step_failures,
     step_output,
     step_retries,
+    step_traces,
     steps,
 )
 from tests.workloads.workflows import bugs as workflows
@@ -134,7 +136,7 @@ def _attempts_emit_twice(original: Any, source: Any, record: Any, *rest: Any) ->
 
 # Cancelling and retrying.
 
-skip_bug(step_retries, "_keep_beginning", "compensations-forgotten", "a retry remembers them")
+skip_bug(step_traces, "_keep_beginning", "compensations-forgotten", "a retry remembers them")
 skip_bug(step_retries, "discard_timers", "timers-stay-fired", "a new attempt has new timeouts")
 
 
@@ -149,9 +151,9 @@ def _functions_outlast_tasks(original: Any, *args: Any, **_kwargs: Any) -> None:
     original(*args, is_end=False)
 
 
-@bug_in(step_retries, "_renew_keys", "unsaved-keys-reused", "going back changes unsaved keys too")
+@bug_in(step_counts, "renew_keys", "unsaved-keys-reused", "going back changes unsaved keys too")
 def _unsaved_keys_reused(original: Any, state: Any, task: Any, *rest: Any) -> None:
     with ExitStack() as stack:
-        replace(stack, step_retries, "FIRST_REPLAY", lambda _version: task.spec.plain.replay)
-        replace(stack, step_retries, "FOURTH_REPLAY", lambda _version: NEWEST_REPLAY + 1)
+        replace(stack, step_counts, "FIRST_REPLAY", lambda _version: task.spec.plain.replay)
+        replace(stack, step_counts, "FOURTH_REPLAY", lambda _version: NEWEST_REPLAY + 1)
         original(state, task, *rest)

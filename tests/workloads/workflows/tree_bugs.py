@@ -14,9 +14,11 @@ from quorate.cluster.state_machine.tasks import cancellation, leases
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows import adding, resuming, runs
 from quorate.cluster.state_machine.workflows.steps import (
+    resumable_children,
     step_losses,
     step_output,
     step_retries,
+    step_traces,
     steps,
 )
 from tests.workloads.workflows import bugs as workflows
@@ -39,14 +41,14 @@ def _losers_overtaken(original: Any, state: Any, task: Any, names: list[str]) ->
     return count
 
 
-@bug_in(step_retries, "_keep_beginning", "cleanups-block-retries", "a cleanup undoes nothing")
+@bug_in(step_traces, "_keep_beginning", "cleanups-block-retries", "a cleanup undoes nothing")
 def _cleanups_block_retries(original: Any, *args: Any) -> None:
     if args[-1].compensates == CLEANUP:
         args[-1].compensates = AFTER_FAILURE
     original(*args)
 
 
-@bug_in(step_retries, "_on_a_path", "paths-forgotten", "a patch keeps traces of its steps")
+@bug_in(step_traces, "_on_a_path", "paths-forgotten", "a patch keeps traces of its steps")
 def _paths_forgotten(_original: Any, *_args: Any) -> dict[str, None]:
     return {}
 
@@ -90,12 +92,14 @@ def _children_start_over(*_args: Any) -> int:
     return NO_STAKE
 
 
-@bug_in(step_retries, "_keep_children", "later-children-resumed", "`from` starts children anew")
+@bug_in(
+    resumable_children, "keep_children", "later-children-resumed", "`from` starts children anew"
+)
 def _later_children_resumed(original: Any, *args: Any) -> None:
     original(*args[:4], None)
 
 
-@bug_in(step_retries, "_keep_children", "stopping-children-replaced", "a retry waits for them")
+@bug_in(resumable_children, "keep_children", "stopping-children-replaced", "a retry waits for them")
 def _stopping_children_replaced(original: Any, *args: Any) -> None:
     state, task, record, lost, *rest = args
     original(state, task, record, [step for step in lost if step.status is not OPEN], *rest)

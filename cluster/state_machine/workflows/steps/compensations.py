@@ -197,7 +197,7 @@ def list_begun(steps: Steps) -> Iterator[tuple[str, bool]]:
         name = step.name.removeprefix(BEGUN_PREFIX)
         if name == step.name:
             yield name, step.status is StepStatus.COMPLETED
-        elif name not in steps.by_name:  # Only its trace is left: see `step_retries.py`.
+        elif name not in steps.by_name:  # Only its trace is left: see `step_traces.py`.
             yield name, False
 
 

@@ -21,7 +21,11 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import restoring
-from quorate.cluster.state_machine.workflows.steps import family, step_retries, steps
+from quorate.cluster.state_machine.workflows.steps import (
+    family,
+    resumable_children,
+    steps,
+)
 
 
 def note(state: State, lineage: list[Task], stake: int = ERASED) -> None:
@@ -50,7 +54,7 @@ def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
     elif earlier is not None:
         if earlier.task_id == child.id:
             earlier = earlier._replace(stake=stake)
-            step_retries.set_resumable(state, parent, parent_steps, name, earlier)
+            resumable_children.set_resumable(state, parent, parent_steps, name, earlier)
     elif not (
         name in parent_steps.by_name
         or parent_steps.restarts
@@ -58,4 +62,4 @@ def _raise_stake(state: State, parent: Task, child: Task, stake: int) -> None:
     ):
         # A plain retry has discarded the step, and its replay is about to replace the child.
         earlier = Resumable(child.id, stake=ERASED, place=len(parent_steps.by_name))
-        step_retries.set_resumable(state, parent, parent_steps, name, earlier)
+        resumable_children.set_resumable(state, parent, parent_steps, name, earlier)

@@ -15,7 +15,13 @@ from quorate.cluster.state_machine.records.steps import DETACHED, RETRIED, Resum
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancellation, leases, transitions
-from quorate.cluster.state_machine.workflows.steps import step_output, step_retries, steps, waking
+from quorate.cluster.state_machine.workflows.steps import (
+    resumable_children,
+    step_output,
+    step_retries,
+    steps,
+    waking,
+)
 
 _WHY: Final = "a child is retried"
 
@@ -31,8 +37,8 @@ def reopen(state: State, parent: Task, step: Step, cancelled: list[Step]) -> Non
     while cancelled and cancelled[-1].position > step.position:
         later.append(cancelled.pop())
     if later:
-        step_retries.discard_cancelled(state, parent, parent_steps, later)
-    step_retries.set_resumable(state, parent, parent_steps, step.name, None)
+        step_retries.discard_plainly(state, parent, parent_steps, later)
+    resumable_children.set_resumable(state, parent, parent_steps, step.name, None)
     step_output.retried(transitions.run_of(state, parent), [step])
     steps.reopen(state, parent, step)
     step.fate = RETRIED
@@ -63,13 +69,13 @@ def hide_stops(state: State, task: Task, task_steps: Steps) -> None:
             found = StopReason.from_error(error)
             stop = None if found is None else (found.task_id, found.reason)
             earlier = Resumable(step.task_id or "", step.inputs, step.stake, stop=stop)
-            step_retries.set_resumable(state, task, task_steps, step.name, earlier)
+            resumable_children.set_resumable(state, task, task_steps, step.name, earlier)
 
 
 def detach(state: State, parent: Task, step: Step) -> None:
     """Keep the outcome of *step* through each plain retry of *parent*."""
     step.fate = DETACHED
-    step_retries.set_resumable(state, parent, steps.of(state, parent), step.name, None)
+    resumable_children.set_resumable(state, parent, steps.of(state, parent), step.name, None)
 
 
 def _awaits_retried_children(task_steps: Steps) -> bool:

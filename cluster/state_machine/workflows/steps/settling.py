@@ -43,6 +43,8 @@ from quorate.cluster.state_machine.tasks import outcomes, transitions
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
+    resumable_children,
+    step_counts,
     step_losses,
     step_retries,
     steps,
@@ -145,7 +147,7 @@ def carry_out(state: State, task: Task, settlement: Settlement, content_type: st
     """Settle the steps, after the resume has discarded those that it loses."""
     task_steps = steps.of(state, task)
     passed = [step.name for step in settlement.passed if step.name not in task_steps.by_name]
-    step_retries.renew_keys_of(state, task, task_steps, passed)
+    step_counts.renew_keys_of(state, task, task_steps, passed)
     for step in sorted(settlement.given, key=attrgetter("added")):
         _give(state, task, step, StepOutcome(state.store(settlement.given[step]), content_type))
     for name in map(name_of, settlement.accepted):
@@ -239,7 +241,7 @@ def _give(state: State, task: Task, before: Step, outcome: StepOutcome) -> None:
         steps.amend(state, task, step, step.inputs, outcome)
     else:
         has_child = name in (task_steps.resumable or ())
-        step_retries.give_up_children(state, task, task_steps, [name] * has_child)
+        resumable_children.give_up_children(state, task, task_steps, [name] * has_child)
         step = Step(name, StepKind.TASK if has_child else before.kind, state.now.wall_ms)
         step.inputs, step.compensates = before.inputs, before.compensates
         steps.add_ended(state, task, step, _COMPLETED, outcome)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from quorate.base.values.rule_versions import SAFE_RESUME_FROM
 from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     CANCEL,
@@ -39,12 +40,18 @@ from quorate.cluster.state_machine.records.steps import (
     Steps,
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
+from quorate.cluster.state_machine.state import State
 
 _NAMED_MAX: Final = 10  # The most steps that one message names.
 # The prefixes of the steps that Quorate adds for its own bookkeeping.
 _NOTES: Final = (BEGUN_PREFIX, DEPENDENCY_PREFIX, NOTE_PREFIX, PATCH_PREFIX, "skipped:")
 _SLEEP: Final = StepKind.SLEEP
 WORK: Final = (StepKind.FUNCTION, StepKind.TASK)
+
+
+def is_safe_resume(state: State, options: Steps) -> bool:
+    """Whether the last retry of a task was a resume, and the rules in force apply to it."""
+    return options.is_resume and state.machine_version >= SAFE_RESUME_FROM
 
 
 def resumed_steps(task: Task, start: Step | None, *, goes_forward: bool) -> list[Step]:

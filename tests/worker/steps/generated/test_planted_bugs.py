@@ -10,7 +10,9 @@ from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     erased_children,
     reopening,
+    resumable_children,
     settling,
+    step_counts,
     step_losses,
     step_pages,
     step_retries,
@@ -83,8 +85,8 @@ def discard_all_failures(real, state, parent, step, cancelled):
     real(state, parent, step, cancelled)
     own = parent.run.steps
     lost = [each for each in step_losses.lost_steps(own, None) if each.position]
-    step_retries._keep_children(state, parent, own, lost, None)
-    step_retries.discard_cancelled(state, parent, own, lost)
+    resumable_children.keep_children(state, parent, own, lost, None)
+    step_retries.discard_plainly(state, parent, own, lost)
 
 
 def without(rule):
@@ -253,7 +255,7 @@ def pass_all(real, task, past=()):
 
 def run_accepted_again(real, state, task, settlement, content_type):
     steps.discard(state, task, settlement.accepted)
-    step_retries.renew_keys_of(state, task, task.run.steps, [e.name for e in settlement.accepted])
+    step_counts.renew_keys_of(state, task, task.run.steps, [e.name for e in settlement.accepted])
     real(state, task, settlement, content_type)
 
 
