@@ -189,8 +189,11 @@ RULES_OF_MENDING = {
 
 def plant(monkeypatch, owner, name, patch):
     real = getattr(owner, name)
-    planted = (lambda *arguments: patch(real, *arguments)) if callable(patch) else patch
-    monkeypatch.setattr(owner, name, planted)
+
+    def planted(*arguments, **options):
+        return patch(real, *arguments, **options)
+
+    monkeypatch.setattr(owner, name, planted if callable(patch) else patch)
 
 
 @pytest.mark.parametrize("rule", RULES_OF_MENDING)
