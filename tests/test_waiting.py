@@ -21,6 +21,7 @@ OWN_LOOPS = {
     "worker/steps/generated/mending.py": "must act within a few milliseconds",
     "worker/steps/generated/user.py": "must act within a few milliseconds",
     "pydantic_ai/deployments/trial.py": "runs in virtual time",
+    "workloads/far_workers/clients.py": "runs in virtual time",
 }
 
 

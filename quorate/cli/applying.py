@@ -243,7 +243,8 @@ def renamed_schedules(
     existing = {Key("schedule", schedule["name"]): {**schedule} for schedule in schedules}
     plan = _Plan(existing, options, modules)
     for key, declared in declared_in(modules).items():
-        plan.declare(key, declared, is_change=key not in existing)
+        with contextlib.suppress(ConfigurationError):  # Another's schedule replaces none of ours.
+            plan.declare(key, declared, is_change=key not in existing)
     return {step.key.name for step in plan.finish() if step.change == "renamed"}
 
 

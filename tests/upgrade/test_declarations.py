@@ -93,6 +93,7 @@ from quorate import Queue, schedule, task
 @task(queue=Queue("images", max_concurrency=1), max_attempts=1)
 def report(): pass
 
+@schedule("@yearly", catch_up="all", overlap="allow")
 @task
 async def fetch(): pass
 """

@@ -55,7 +55,7 @@ async def add_breaks(
     for text, type_ in _of_handlers(handlers):
         findings.add([Finding("upgrade", text)], "handlers", "handler", type_)
     for name, stated in schedules_of(handlers.values()).items():
-        if stated.options.get("catch_up") == "all":
+        if stated.options.get("catch_up") == "all" and stated.options.get("overlap") != "allow":
             findings.add([Finding("upgrade", _CATCH_UP)], stated.task.type, "schedule", name)
     for kind, name in await overwritten_settings(client, modules):
         findings.add([Finding("upgrade", _OVERWRITTEN)], name, kind, name)

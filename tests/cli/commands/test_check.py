@@ -345,6 +345,7 @@ def test_a_schedule_that_apply_renames_only_needs_apply(shop):
 
     ours = shop.run("check", "shop", "--application", "eu", edits=new)
     foreign = shop.run("check", "shop", edits=new)
+    assert shop.run("check", "shop", edits=old).returncode == 0  # It needs no --application.
     applied = shop.run("apply", "shop", "--application", "eu", edits=new, role="admin")
 
     assert "pack: needs_apply, 1 schedule" in ours.stdout
