@@ -4,9 +4,7 @@ import asyncio
 import os
 from unittest.mock import patch
 
-from quorate.conversion.encryption.envelopes import opened
 from tests.upgrade.workflows_of_0_3_0 import LETTERS
-from tests.upgrade.workflows_of_0_4_0 import ENCRYPTION
 from tests.waiting import wait_until
 
 ENDS = ("completed", "failed", "cancelled", "expired")
@@ -76,6 +74,10 @@ async def finish(handles):
 
 async def end_of(handle):
     """The status of a task after its end, and its result or its error."""
+    # Old releases run the rest of this file too, and could not import these.
+    from quorate.conversion.encryption.envelopes import opened  # noqa: PLC0415
+    from tests.upgrade.workflows_of_0_4_0 import ENCRYPTION  # noqa: PLC0415
+
     task = await handle.ended(timeout=60)
     # On a worker with keys, a step without a type makes its run encrypt an untyped result too.
     with patch.dict(os.environ, ENCRYPTION):

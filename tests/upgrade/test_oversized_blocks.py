@@ -96,7 +96,13 @@ async def test_a_cluster_whose_leaders_die_of_a_rewrite_serves_after_an_upgrade(
     await propose(nodes, a_task("new"))
     found = await nodes["node1"].ask("tasks", ids=[ids[-ROWS], ids[-1], "new"], **PATIENCE)
     assert [each and each[0] for each in found["tasks"]] == [None, "expired", "pending"]
-    statuses = await nodes.whole()
+
+    async def at_one_entry():
+        """The eviction goes on, so a follower may be an entry behind."""
+        statuses = await nodes.whole()
+        return statuses if len({each["applied_index"] for each in statuses}) == 1 else None
+
+    statuses = await nodes.until(at_one_entry, "both nodes to apply the same entry")
     assert {(each["rules_version"], each["state_hash"]) for each in statuses} == {
         (OLDEST_SERVED_VERSION, statuses[0]["state_hash"])
     }
