@@ -99,7 +99,7 @@ def waiting_order(quorate_cluster, save):
 def test_a_renamed_step_is_a_problem_without_its_former_name(save, enter):
     first = block(VERSIONING, 'step("pay"')
     save("orders", first.replace('"pay"', '"charge"'))
-    assert_shown(enter, block(VERSIONING, "would repeat", "console"))
+    assert_shown(enter, block(VERSIONING, "would stop: steps_changed", "console"))
 
     save("orders", first, block(VERSIONING, 'str:\n    await context.step("charge"'))
 

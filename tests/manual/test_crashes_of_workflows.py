@@ -60,9 +60,11 @@ def test_the_first_workflow_never_goes_back_to_its_charge(page, finish):
 @crashes
 def test_only_one_winner_is_announced(page, finish):
     announced = set()
-    page.print = announced.add
+    page.print = lambda *values: announced.add(values)
 
-    assert {finish(page.draw_winner, list(map(str, range(1_000)))).result()} == announced
+    winner = finish(page.draw_winner, list(map(str, range(1_000)))).result()
+
+    assert [values[0] for values in announced] == [winner]
 
 
 @crashes

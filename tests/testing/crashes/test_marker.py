@@ -19,7 +19,7 @@ def send(count):
         mails.append("hello")
 
 
-@task("take", max_attempts=1)
+@task("take", retry_on=())
 def take():
     mails.pop()
 """

@@ -39,7 +39,7 @@ def mails_by_point(handler, engine, mails):
             connection.exec_driver_sql("DELETE FROM notified")
         with Trial(scope, point) as trial, MemoryCluster() as cluster:
             cluster.serve(handler)
-            handler.using(max_attempts=1).submit()
+            handler.submit()
             cluster.run_until_idle()
         return trial
 
