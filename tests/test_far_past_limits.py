@@ -44,8 +44,8 @@ def model(table: Table): ...
 def blob(): return BLOB
 @task("rows")
 def rows() -> list[Row]: return RECORDS
-@task("flow")
-def flow(context): context.step("load", lambda: ROWS).result()
+@task("flow", max_attempts=1)
+def flow(context): len(context.step("load", lambda: ROWS).result())
 @task("progress")
 def progress(context): context.progress(ROWS)
 @task("parent", max_attempts=1)
@@ -129,7 +129,7 @@ CALLS = {
     "client.bucket('b').put(TEXT, 1)": "the limit is 256",
     "client.tasks_page(tenant=TEXT)": "tenant must have 1 to 128 characters",
     "client.submit(parent).result()": "tenant must have 1 to 128 characters",
-    "client.submit(step).result()": "must have 1 to 200 characters",
+    "client.submit(step).result()": "must be a text of 1 to 1,000,000 characters",
     "client.submit(wait).result()": "must have 1 to 200 characters",
     "client.submit(emit).result()": SMALL,
 }

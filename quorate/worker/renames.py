@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping
 from quorate.conversion.annotations import short_repr
 from quorate.protocol.wire.step_names import NAME_CHARACTERS_MAX, saved_name
 
+GIVEN_CHARACTERS_MAX = 1_000_000  # Of a step's name, before it is cut.
+
 
 def checked_types(name: str, former: Iterable[str]) -> tuple[str, ...]:
     """Return the `former_names` of the task type *name*.
@@ -50,13 +52,15 @@ def checked_steps(name: str, renamed: Mapping[str, str | None] | None) -> dict[s
 
 def check_step_name(name: object, what: str) -> None:
     """Raise `ValueError` unless a step or a scope may have this *name*."""
-    if not (isinstance(name, str) and name):
-        raise ValueError(f"{what} must be a text that is not empty, not {short_repr(name)}")
+    if not (isinstance(name, str) and 0 < len(name) <= GIVEN_CHARACTERS_MAX):
+        limit = f"{GIVEN_CHARACTERS_MAX:,} characters"
+        raise ValueError(f"{what} must be a text of 1 to {limit}, not {short_repr(name)}")
 
 
 def check_plain_name(name: object, what: str) -> None:
     """Raise `ValueError` unless a signal or a patch may have this *name*, which is not escaped."""
-    if not (isinstance(name, str) and name and saved_name(name) == name):
+    is_short = isinstance(name, str) and 0 < len(name) <= NAME_CHARACTERS_MAX
+    if not (is_short and saved_name(str(name)) == name):
         raise ValueError(
             f"{what} must have 1 to {NAME_CHARACTERS_MAX} characters, without '#' and ':',"
             f" not {short_repr(name)}"

@@ -345,7 +345,7 @@ def test_a_former_name_cannot_be_the_type_of_another_handler():
         ({"former_names": "old"}, "must be a list of names, not 'old'"),
         ({"former_names": ["flow"]}, "has that name itself"),
         ({"renamed_steps": ["pay"]}, "must be like {'former name': 'new name'}"),
-        ({"renamed_steps": {"": "charge"}}, "a text that is not empty"),
+        ({"renamed_steps": {"": "charge"}}, "a text of 1 to 1,000,000 characters"),
         ({"renamed_steps": {"a": "b", "b": "c"}}, "has 'b' as a former and as a new name"),
     ],
 )
