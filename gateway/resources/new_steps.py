@@ -241,6 +241,14 @@ ACCEPTED = Field(
 _NEW_STEPS = Shape(
     "NewSteps",
     *(LEASE_TOKEN, KNOWN_CURSOR, STEPS, CONTINUES, REPLAY, WARNINGS, UNTIMED, MORE, ACCEPTED),
+    rule={
+        "dependentSchemas": {
+            ACCEPTED.name: {
+                "required": [REPLAY.name],
+                "properties": {REPLAY.name: {"minimum": FIFTH_REPLAY}},
+            }
+        }
+    },
 )
 
 
