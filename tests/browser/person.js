@@ -65,7 +65,8 @@
 				// The example is the address of another host, to which no test may connect.
 				if (box.querySelector("[name=raft]")) throw new Error(`${question} needs a real node`);
 				// With the example's pace, an operation would take minutes.
-				for (const field of all("dialog input:not([name=over])")) field.value ||= field.placeholder;
+				for (const field of all("dialog input:not([name=over]), dialog textarea[required]"))
+					field.value ||= field.placeholder;
 				box.querySelector("[type=radio]")?.click();
 				if (!box.querySelector("form").checkValidity()) throw new Error(`${question} needs more`);
 				box.querySelector("form button:last-child").click();

@@ -174,6 +174,7 @@ async def test_no_change_is_refused_because_of_a_further_grant(world, queues):
     async def status(route, token):
         await world.do("DELETE", "/queues/theirs/tasks")
         await world.do("POST", "/queues/theirs/resume")
+        await world.do("PUT", "/queues/theirs", weight=1)  # This ends a hold.
         await world.fill()
         named, fields = world.aimed(route.path, route.name)
         body = None if route.method == "DELETE" else fields
