@@ -87,7 +87,7 @@ def test_after_a_restart_the_handler_can_be_called_again():
     ("call", "message"),
     [
         (lambda c: c.signal("a#1"), "without '#' and ':', not 'a#1'"),
-        (lambda c: c.step("", int), "not empty"),
+        (lambda c: c.step("", int), "a text of 1 to 1,000,000 characters"),
         (lambda c: c.step(int, "1"), "must be the step's name"),
         (lambda c: c.step("a", 5), "without calling it"),
         (lambda c: c.step("a", "double", 1), r"pass Submission\('double', data\)"),
