@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -104,10 +103,6 @@ def commands(rng, index, plain):
         # Cancelled dependants would end again in another order, because they wait for a lookup.
         status = rng.choice((TaskStatus.FAILED, TaskStatus.EXPIRED))
         command = replace(command, filter=command.filter._replace(status=status))
-    if isinstance(command, Retry) and plain.machine.state.of(Maintenance).mode is not None:
-        task = plain.machine.state.task(command.task_id)
-        if task and task.extras and task.extras.depends_on:
-            return  # An archived dependency is looked up only after the mode, so it ends later.
     if isinstance(command, ActOnTasks | RetryDead | Retry):
         yield from map(PauseQueue, workload.QUEUES)
         yield command
