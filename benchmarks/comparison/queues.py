@@ -14,8 +14,8 @@ import uvloop
 from comparison import task_log
 
 CALLERS = 64
-# How many tasks a peer's worker prefetches. Quorate's prefetches 50 ms of work, which is about as
-# many.
+# How many tasks a peer's worker prefetches. Quorate's prefetches 200 ms of work, and at most 512
+# tasks.
 PREFETCH = 100
 
 T = TypeVar("T")
