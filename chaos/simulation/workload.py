@@ -17,7 +17,12 @@ if TYPE_CHECKING:
     from quorate.chaos.simulation.history import Attempt
     from quorate.chaos.simulation.hosts.cluster import Cluster
     from quorate.chaos.simulation.hosts.node import SimulatedNode
-    from quorate.chaos.simulation.invariants.entries import Finding, Invariant, ReadInvariant
+    from quorate.chaos.simulation.invariants.entries import (
+        EntryInvariant,
+        Finding,
+        Invariant,
+        ReadInvariant,
+    )
     from quorate.chaos.simulation.invariants.history import Replayed
     from quorate.chaos.simulation.plan import Plan
     from quorate.chaos.simulation.runner import Simulation
@@ -64,6 +69,8 @@ class Workload:
     # The checks of a finished run.
     at_end: Callable[[Simulation], Iterable[Finding]] = lambda _run: ()
     invariants: tuple[Callable[[StateMachine], Invariant], ...] = ()
+    # The second argument has the `invariants` of all workloads.
+    entry_invariants: tuple[Callable[[StateMachine, Sequence[Invariant]], EntryInvariant], ...] = ()
     read_invariants: tuple[Callable[[StateMachine], ReadInvariant], ...] = ()
     # Checks the replayed log, and the reads that succeeded.
     after_replay: Callable[[Replayed, Sequence[Attempt]], Iterable[Finding]] = lambda *_given: ()

@@ -12,6 +12,7 @@ from quorate.base.values.events import Event
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.invariants.raft import Applied
+from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 from quorate.cluster import codec
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.commands import Command, NotLookedUp
@@ -38,16 +39,33 @@ class ReadInvariant(Invariant, Protocol):
         """Check the state after the last entry."""
 
 
-class Exemptions:
-    """The base of an invariant whose feature is an exception to the rules in `queues.py`."""
+class EntryInvariant(Protocol):
+    """An invariant that also needs the state before each entry. It runs after the others."""
 
-    def removes(self, _task_id: str, /) -> bool:
-        """Whether the feature allows the current entry to remove this task."""
-        return False
+    def before(self) -> None:
+        """Record the state before the next entry is applied."""
 
-    def is_child(self, _task_id: str, /) -> bool:
-        """Whether a bulk action may leave this task to its ancestors, or skip it for them."""
-        return False
+    def after(self, index: int, replies: Replies, events: Sequence[Event], /) -> Iterator[Finding]:
+        """Check the entry at *index*, which was just applied."""
+
+
+class LoadedInvariants:
+    """The `invariants` and `entry_invariants` of all loaded workloads, as one `EntryInvariant`."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._first = [kind(machine) for each in WORKLOADS for kind in each.invariants]
+        kinds = [kind for each in WORKLOADS for kind in each.entry_invariants]
+        self._last = [kind(machine, self._first) for kind in kinds]
+
+    def before(self) -> None:
+        for invariant in self._last:
+            invariant.before()
+
+    def after(self, index: int, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
+        for first in self._first:
+            yield from first.after(replies, events)
+        for last in self._last:
+            yield from last.after(index, replies, events)
 
 
 class EntryResult(NamedTuple):

@@ -19,8 +19,13 @@ from quorate.base.values.events import Event
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
 from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
-from quorate.chaos.simulation.invariants.entries import EntryResult, Finding, Replies, apply_entry
-from quorate.chaos.simulation.invariants.queues import Promises
+from quorate.chaos.simulation.invariants.entries import (
+    EntryResult,
+    Finding,
+    LoadedInvariants,
+    Replies,
+    apply_entry,
+)
 from quorate.chaos.simulation.invariants.raft import Applied
 from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 from quorate.cluster.state_machine.machine import StateMachine
@@ -79,7 +84,7 @@ def judge_history(
 def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     """Apply the merged log to a new state machine, and repeat each read at its log index."""
     machine = StateMachine()
-    promises = Promises(machine)
+    invariants = LoadedInvariants(machine)
     timekeeping = Timekeeping(machine)
     readers = [kind(machine) for workload in WORKLOADS for kind in workload.read_invariants]
     entry_replies: dict[int, Replies] = {}
@@ -98,11 +103,11 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
         if applied.reading is not None:
             timekeeping.note_term(applied.term, applied.reading)
         if applied.command is not None:
-            promises.before()
+            invariants.before()
             result = apply_entry(machine, index, applied)
             for reader in readers:
                 broken += reader.after(result.replies, result.events)
-            broken += promises.after(index, result.replies, result.events)
+            broken += invariants.after(index, result.replies, result.events)
             if applied.reading is not None:
                 broken += timekeeping.after(applied.reading, term=applied.term)
             entry_replies[index] = result.replies

@@ -56,22 +56,6 @@ PROFILES: dict[str, WorkloadProfile] = {
             "tail_entries": (1, 3),
         },
     ),
-    "steered": WorkloadProfile(
-        "queues are paused and purged, and workers drained, while nodes fail",
-        (generators.isolate, generators.pause, generators.kill, generators.cut_clients),
-        (1.5, 3.0),
-        {
-            "nodes": (3,),
-            "submitters": (2,),
-            "workers": (3, 4),
-            "stewards": (2,),
-            "readers": (0,),
-            "pause_seconds": (0.1, 0.3),
-            **SMALL_TASKS,
-            "lease_seconds": (15.0,),
-            "snapshot_bytes": (4_000, 40_000),
-        },
-    ),
     "page-cache": WorkloadProfile(
         "written but unsynced data is read after a restart, then lost",
         (sequences.lose_cache,),

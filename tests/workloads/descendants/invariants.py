@@ -15,7 +15,7 @@ from typing import Any, cast
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import NO_EXTRAS
 from quorate.base.values.step_values import CANCEL, WARNINGS_MAX
-from quorate.chaos.simulation.invariants.entries import Exemptions, Finding, Replies
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.commands import Command, Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.machine import StateMachine
@@ -29,6 +29,7 @@ from quorate.cluster.state_machine.records.tasks import Task, removal_ms, steps_
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Removed, RemoveDead
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart
 from quorate.cluster.state_machine.workflows.records import Deletions, KeptChildren, Workflows
+from tests.workloads.queues.invariants import Exemptions
 
 Queues = tuple[str, ...]
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from quorate.base.values.events import Event
-from quorate.chaos.simulation.invariants.entries import Exemptions, Finding, Replies
+from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster import codec
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
@@ -19,6 +19,7 @@ from quorate.cluster.state_machine.operations.archived_tasks import ActOnFound
 from quorate.cluster.state_machine.operations.commands import Started
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Submit
+from tests.workloads.queues.invariants import Exemptions
 
 STATE = "the state has nothing of an erased tenant"
 FILES = "a node that reports an erasure has nothing of it on its disk"

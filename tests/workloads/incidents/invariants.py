@@ -1,4 +1,4 @@
-"""Checks when backoffs end, and the counts of errors. `invariants/queues.py` checks the filters."""
+"""Checks when backoffs end, and the counts of errors. The workload `queues` checks the filters."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ import pytest
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import Idempotency, NewTask, Policy
 from quorate.base.values.rule_versions import NEWEST_VERSION
-from quorate.chaos.simulation.invariants.queues import Promises
+from quorate.chaos.simulation.invariants.entries import LoadedInvariants
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
@@ -47,7 +47,7 @@ class Log:
 
     def __init__(self) -> None:
         self.machine = StateMachine()
-        self.promises = Promises(self.machine)
+        self.promises = LoadedInvariants(self.machine)
         self.index = 0
         self.entry(RaiseVersion(NEWEST_VERSION))
 

@@ -1,4 +1,4 @@
-"""Checks queues, idempotency keys, bulk operations and workers while the log is replayed.
+"""Checks queues, bulk operations and workers while the log is replayed.
 
 The checks record the state machine's replies. Later log entries must be consistent with these
 replies. For example, after a reply has confirmed that a queue is paused, no task of that queue may
@@ -15,12 +15,8 @@ from quorate.base.values.events import Event
 from quorate.base.values.new_task import TaskSpec
 from quorate.base.values.step_values import CANCEL
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
-from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
-from quorate.chaos.simulation.invariants.entries import Exemptions, Finding, Invariant, Replies
+from quorate.chaos.simulation.invariants.entries import Finding, Invariant, Replies
 from quorate.chaos.simulation.invariants.lost_workers import Losses
-from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
-from quorate.chaos.simulation.invariants.type_options import TypePromises
-from quorate.chaos.simulation.workload_catalogue import WORKLOADS
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, Started
@@ -156,10 +152,22 @@ def _filter_selects(command: ActOnTasks, task: _LastSeen, queue: str | None) -> 
     return matches and has_text and status in _CHANGED_BY[command.action]
 
 
-class Promises:
-    """Checks the invariants of queues, idempotency keys, bulk operations and workers."""
+class Exemptions:
+    """The base of an invariant whose feature is an exception to the rules of `QueuePromises`."""
 
-    def __init__(self, machine: StateMachine) -> None:
+    def removes(self, _task_id: str, /) -> bool:
+        """Whether the feature allows the current entry to remove this task."""
+        return False
+
+    def is_child(self, _task_id: str, /) -> bool:
+        """Whether a bulk action may leave this task to its ancestors, or skip it for them."""
+        return False
+
+
+class QueuePromises:
+    """Checks the invariants of queues, bulk operations and workers."""
+
+    def __init__(self, machine: StateMachine, invariants: Sequence[Invariant]) -> None:
         self._machine = machine  # The caller applies the log entries to this state machine.
         self._paused: set[str] = set()
         self._drained: set[str] = set()
@@ -168,12 +176,7 @@ class Promises:
         self._begun: dict[str, _Begun] = {}
         self._tasks: dict[str, _LastSeen] = {}
         self._losses = Losses(machine)
-        self._duplicates = DuplicatePromises(machine)
-        self._invariants: list[Invariant] = [
-            *(self._duplicates, TypePromises(), RefusalPromises(machine)),
-            *(kind(machine) for workload in WORKLOADS for kind in workload.invariants),
-        ]
-        self._exemptions = [each for each in self._invariants if isinstance(each, Exemptions)]
+        self._exemptions = [each for each in invariants if isinstance(each, Exemptions)]
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
@@ -188,8 +191,6 @@ class Promises:
             is_new = isinstance(reply, Started) and not reply.is_duplicate
             if is_new and isinstance(command, _STARTING):
                 self._begun[command.operation_id] = _Begun(command, index)
-        for invariant in self._invariants:
-            yield from invariant.after(replies, events)
         entry = _Entry.of(replies)
         self._losses.note_commands(replies)
         for event in events:
