@@ -1,4 +1,4 @@
-"""Planted bugs in queues, idempotency keys, bulk operations, type options and draining."""
+"""Planted bugs in queues, bulk operations, type options and draining."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ from quorate.chaos.simulation.bugs.patching import (
     wrap_command,
 )
 from quorate.cluster.replication.upkeep import Upkeep
-from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind
@@ -106,23 +105,6 @@ def _purge_loses_interest(stack: ExitStack) -> None:
         return MappingProxyType({**scans, OperationKind.PURGE: purge._replace(find=find)})
 
     replace(stack, bulk_operations, "_SCANS", make)
-
-
-@planted(
-    "keys-not-remembered", removes="requests with one idempotency key get one task", profile=PROFILE
-)
-def _keys_not_remembered(stack: ExitStack) -> None:
-    replace(stack, idempotency_keys, "remember_key", constant(None))
-
-
-@planted("deleted-keys-accepted", removes="a deleted task's key is refused", profile=PROFILE)
-def _deleted_keys_accepted(stack: ExitStack) -> None:
-    replace(stack, idempotency_keys, "refuse_deleted", constant(None))
-
-
-@planted("keys-lost-in-snapshots", removes="a snapshot holds the idempotency keys", profile=PROFILE)
-def _keys_lost_in_snapshots(stack: ExitStack) -> None:
-    skip_sections(stack, "keys")
 
 
 @planted(

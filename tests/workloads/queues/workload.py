@@ -1,7 +1,6 @@
 """What the simulation runs for queues and bulk operations. The core's stewards are the clients."""
 
 from quorate.chaos.simulation.faults import generators
-from quorate.chaos.simulation.invariants.duplicates import DuplicatePromises
 from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
 from quorate.chaos.simulation.invariants.type_options import TypePromises
 from quorate.chaos.simulation.workload import SMALL_TASKS, Workload, WorkloadProfile
@@ -25,6 +24,6 @@ STEERED = WorkloadProfile(
 )
 WORKLOAD = Workload(
     profiles={"steered": STEERED},
-    invariants=(DuplicatePromises, lambda _machine: TypePromises(), RefusalPromises),
+    invariants=(lambda _machine: TypePromises(), RefusalPromises),
     entry_invariants=(QueuePromises,),
 )

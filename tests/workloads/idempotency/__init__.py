@@ -1,0 +1,1 @@
+"""Idempotency keys, and submissions that repeat an id."""
