@@ -1,4 +1,4 @@
-"""Planted bugs in queues, bulk operations, type options and draining."""
+"""Planted bugs in queues, bulk operations and draining."""
 
 from __future__ import annotations
 
@@ -7,12 +7,10 @@ from contextlib import ExitStack
 from types import MappingProxyType
 from typing import Any
 
-from quorate.base.values.new_task import TaskSpec
 from quorate.chaos.simulation.bugs.patching import (
     constant,
     planted,
     replace,
-    skip_sections,
     wrap,
     wrap_command,
 )
@@ -28,9 +26,6 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import assignments
 from quorate.cluster.state_machine.scheduling.commands import Drain, Draining, ResumeNode
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.submitting import same_id
-from quorate.cluster.state_machine.tasks import outcomes
-from quorate.cluster.state_machine.type_options import records as type_options
 
 PROFILE = "steered"
 _PURGED_MAX = 3  # With the planted bug, a purge stops after this many tasks.
@@ -105,44 +100,3 @@ def _purge_loses_interest(stack: ExitStack) -> None:
         return MappingProxyType({**scans, OperationKind.PURGE: purge._replace(find=find)})
 
     replace(stack, bulk_operations, "_SCANS", make)
-
-
-@planted(
-    "options-in-the-comparison",
-    removes="resubmitting the same body returns the same task",
-    profile=PROFILE,
-)
-def _options_in_the_comparison(stack: ExitStack) -> None:
-    def make(_original: Any) -> Any:
-        return lambda spec: (spec.type, spec.content_type, spec.queue, spec.priority, spec.policy)
-
-    replace(stack, same_id, "spec_as_submitted", make)
-
-
-@planted(
-    "options-over-what-was-given",
-    removes="an option set at submission takes precedence",
-    profile=PROFILE,
-)
-def _options_over_what_was_given(stack: ExitStack) -> None:
-    def with_options(original: Any, spec: TaskSpec, options: Any) -> Any:
-        return original(spec._replace(left_out=-1), options)  # All bits: every option is omitted.
-
-    wrap(stack, type_options, "_with_options", with_options)
-
-
-@planted(
-    "options-lost-in-snapshots", removes="a snapshot holds the options of types", profile=PROFILE
-)
-def _options_lost_in_snapshots(stack: ExitStack) -> None:
-    skip_sections(stack, "type_options")
-
-
-@planted(
-    "unstarted-is-an-attempt", removes="a run that never started is not an attempt", profile=PROFILE
-)
-def _unstarted_is_an_attempt(stack: ExitStack) -> None:
-    def fail_unstarted(_original: Any, state: State, task: Task, error: str, **kwargs: Any) -> None:
-        outcomes.fail_attempt(state, task, error, may_retry=True, **kwargs)
-
-    wrap(stack, outcomes, "fail_unstarted", fail_unstarted)

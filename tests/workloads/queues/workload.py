@@ -2,7 +2,6 @@
 
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
-from quorate.chaos.simulation.invariants.type_options import TypePromises
 from quorate.chaos.simulation.workload import SMALL_TASKS, Workload, WorkloadProfile
 from tests.workloads.queues.invariants import QueuePromises
 
@@ -24,6 +23,6 @@ STEERED = WorkloadProfile(
 )
 WORKLOAD = Workload(
     profiles={"steered": STEERED},
-    invariants=(lambda _machine: TypePromises(), RefusalPromises),
+    invariants=(RefusalPromises,),
     entry_invariants=(QueuePromises,),
 )

@@ -2,7 +2,7 @@
 
 Also checks that a task does not use up an attempt when a worker fails to start it.
 
-As in `queues.py`, the checks compare each log entry with the state machine's earlier replies.
+Like those of queues, the checks compare each log entry with the state machine's earlier replies.
 """
 
 from __future__ import annotations
