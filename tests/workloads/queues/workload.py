@@ -1,7 +1,6 @@
 """What the simulation runs for queues and bulk operations. The core's stewards are the clients."""
 
 from quorate.chaos.simulation.faults import generators
-from quorate.chaos.simulation.invariants.refused_starts import RefusalPromises
 from quorate.chaos.simulation.workload import SMALL_TASKS, Workload, WorkloadProfile
 from tests.workloads.queues.invariants import QueuePromises
 
@@ -23,6 +22,5 @@ STEERED = WorkloadProfile(
 )
 WORKLOAD = Workload(
     profiles={"steered": STEERED},
-    invariants=(RefusalPromises,),
     entry_invariants=(QueuePromises,),
 )

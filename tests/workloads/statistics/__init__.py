@@ -1,0 +1,1 @@
+"""The statistics, with their counts of refused starts."""
