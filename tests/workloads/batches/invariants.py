@@ -12,12 +12,12 @@ from math import ceil, inf
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import Batching
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.chaos.simulation.invariants.suspects import slot_of
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import PENDING
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Fail
+from tests.workloads.lost_workers.suspects import slot_of
 
 
 class BatchPromises:

@@ -1,4 +1,4 @@
-"""What the simulation runs for deployments. `invariants/suspects.py` checks who is blamed."""
+"""What the simulation runs for deployments. `lost_workers/suspects.py` checks who is blamed."""
 
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workload import Workload, WorkloadProfile

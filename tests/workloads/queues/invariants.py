@@ -16,7 +16,6 @@ from quorate.base.values.new_task import TaskSpec
 from quorate.base.values.step_values import CANCEL
 from quorate.chaos.checkers.events import KEEPS_STATUS, shows_steps
 from quorate.chaos.simulation.invariants.entries import Finding, Invariant, Replies
-from quorate.chaos.simulation.invariants.lost_workers import Losses
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, Started
@@ -175,12 +174,10 @@ class QueuePromises:
         self._silent: dict[str, str] = {}
         self._begun: dict[str, _Begun] = {}
         self._tasks: dict[str, _LastSeen] = {}
-        self._losses = Losses(machine)
         self._exemptions = [each for each in invariants if isinstance(each, Exemptions)]
 
     def before(self) -> None:
         """Record the state before the next entry is applied."""
-        self._losses.before()
         nodes = {node for node, is_suspended in self._machine.worker_nodes.items() if is_suspended}
         workers = self._machine.state.tables.workers.values() if nodes else ()
         self._silent = {worker.id: worker.node for worker in workers if worker.node in nodes}
@@ -192,13 +189,10 @@ class QueuePromises:
             if is_new and isinstance(command, _STARTING):
                 self._begun[command.operation_id] = _Begun(command, index)
         entry = _Entry.of(replies)
-        self._losses.note_commands(replies)
         for event in events:
             yield from self._check_event(event, entry)
             yield from self._check_retry(event, replies)
-            yield from self._losses.check_event(event)
             self._note_event(index, event)
-        yield from self._losses.after()
         yield from self._check_finished(index)
         for command, reply in replies:
             if isinstance(reply, PauseChanged):

@@ -6,11 +6,11 @@ import pytest
 
 from quorate.base.values.events import Event
 from quorate.base.values.rule_versions import NEWEST_VERSION
-from quorate.chaos.simulation.invariants.lost_workers import Losses
 from quorate.cluster.state_machine.commands import RaiseVersion, Tick
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Register
 from quorate.cluster.state_machine.tasks.commands import Complete
+from tests.workloads.lost_workers.invariants import Losses
 
 LEASE_MS = 15_000
 

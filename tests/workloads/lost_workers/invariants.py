@@ -8,12 +8,11 @@ tasks that may have killed a worker.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from quorate.base.values.events import Event
 from quorate.chaos.checkers.events import ENDS_LEASE
-from quorate.chaos.simulation.invariants.entries import Finding, Replies
-from quorate.chaos.simulation.invariants.suspects import Suspicions
+from quorate.chaos.simulation.invariants.entries import Finding, Invariant, Replies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -24,6 +23,25 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted, Complete, Fail, Report
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
+from tests.workloads.lost_workers.suspects import Suspicions
+
+
+class LossPromises:
+    """Shows each entry of the log to `Losses`."""
+
+    def __init__(self, machine: StateMachine, _invariants: Sequence[Invariant]) -> None:
+        self._losses = Losses(machine)
+
+    def before(self) -> None:
+        """Record the state before the next entry is applied."""
+        self._losses.before()
+
+    def after(self, _index: int, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
+        """Check the entry that was just applied."""
+        self._losses.note_commands(replies)
+        for event in events:
+            yield from self._losses.check_event(event)
+        yield from self._losses.after()
 
 
 class Losses:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from quorate.chaos.simulation.bugs.catalogue import plant
-from quorate.chaos.simulation.invariants.lost_workers import Losses
 from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.tasks.test_suspects import MINUTE_MS, Fleet
+from tests.workloads.lost_workers.invariants import Losses
 
 pytestmark = sources_only
 

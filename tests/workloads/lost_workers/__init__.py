@@ -1,0 +1,1 @@
+"""Workers that stop sending heartbeats, and tasks that kill their workers."""
