@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
     from quorate.base.values.payloads import Stored
@@ -38,14 +38,20 @@ class WorkloadProfile(NamedTuple):
     shape: Mapping[str, tuple[Any, ...]]  # The plan's fields and knobs, with values to choose from.
 
 
-class Watcher(Protocol):
-    """Checks the nodes while they run, and reports to the cluster's judge."""
+class Watcher:
+    """Checks the nodes while they run, and reports to the cluster's judge.
+
+    A subclass overrides the methods that it needs.
+    """
 
     def check(self) -> None:
         """Called at regular intervals."""
 
     def disk_changed(self, node: SimulatedNode) -> None:
         """Called when a file of *node* was replaced or removed."""
+
+    def leader_ticked(self, leader: SimulatedNode) -> None:
+        """Called after each tick of a node that leads."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -63,6 +63,7 @@ class Cluster:
         # No fault that needs a healthy cluster (`healthy_cluster.py`) may start before this time.
         self.reserved_until = 0.0
         self.watchers = [kind(self) for workload in WORKLOADS for kind in workload.watchers]
+        self.judge.watchers = self.watchers
 
     def watcher(self, kind: type[W]) -> W:
         """The watcher of this *kind*, which a workload must have declared."""

@@ -25,8 +25,8 @@ from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Health
 from quorate.chaos.simulation.invariants.membership import Members
 from quorate.chaos.simulation.invariants.priorities import PreferredLeaders
-from quorate.chaos.simulation.invariants.slow_disks import SlowLeaders
 from quorate.chaos.simulation.observer import Observer
+from quorate.chaos.simulation.workload import Watcher
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import EVICTED, Log
 from quorate.cluster.raft.membership import Configuration
@@ -165,12 +165,12 @@ class Judge:
         self.excuses: dict[str, str] = {}
         self.corrupted = agreement.Corrupted()
         self.nodes: list[SimulatedNode] = []
+        self.watchers: list[Watcher] = []  # Those of the loaded workloads.
         self.log: Callable[[str], None] = lambda _line: None  # Writes to the run's event log.
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
         self.commit_safety = CommitSafety()
         self.preferred = PreferredLeaders(world, self.health, self.leaders)
-        self._slow_leaders = SlowLeaders(world, self.health, network.usual.latency[1])
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
         self._leased_at: dict[int | None, int] = {}  # The log index of each lease token.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
@@ -269,9 +269,10 @@ class Judge:
                 self._leads[node.name] = engine.term
                 self._took_over(node, engine)
             self._detect_transfer(node, engine)
-            for checks in (self._slow_leaders, self.preferred):
-                for rule, what in checks.ticked(node, self.nodes):
-                    self.broken(rule, what)
+            for watcher in self.watchers:
+                watcher.leader_ticked(node)
+            for rule, what in self.preferred.ticked(node, self.nodes):
+                self.broken(rule, what)
         elif leads is not None:
             del self._leads[node.name]
             self._stepped_down(node, engine, leads)

@@ -227,20 +227,6 @@ PROFILES: dict[str, WorkloadProfile] = {
             **SMALL_TASKS,
         },
     ),
-    "slow-leader": WorkloadProfile(
-        "the leader's disk is slow, or all disks are",
-        (generators.slow_leader,),
-        (8.0, 12.0),
-        {
-            "nodes": (3, 3, 5),
-            "seconds": (25.0,),
-            "submitters": (2,),
-            "workers": (0, 1),
-            "readers": (0,),
-            "pause_seconds": (0.1, 0.3),
-            **SMALL_TASKS,
-        },
-    ),
     "preferred-leader": WorkloadProfile(
         "nodes have priorities as leaders, and fail again and again",
         (generators.kill_repeatedly, generators.kill, generators.isolate, generators.pause),

@@ -291,7 +291,6 @@ class StockCluster:
         self.world = World()
         self.network = Network(self.world, seeded_rng(seed, "network"), Link(latency))
         self.judge = Judge(self.world, self.network)
-        self.judge._slow_leaders.ticked = lambda *_nodes: ()  # pysyncobj does not time its disk.
         self.names = ["node1", "node2", "node3"]
         self.acknowledged: list[bytes] = []
         self._dumps = dumps

@@ -23,6 +23,7 @@ from quorate.chaos.simulation.history import Attempt
 from quorate.chaos.simulation.hosts.disk import PACK, Disk, File
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.invariants.entries import Finding, apply_entry
+from quorate.chaos.simulation.workload import Watcher
 from quorate.cluster import codec
 from quorate.cluster.bodies import store
 from quorate.cluster.state_machine import packing
@@ -72,7 +73,7 @@ class _Holdings(NamedTuple):
     files: dict[Stored, File | None]
 
 
-class BodyPromises:
+class BodyPromises(Watcher):
     """Follows the applied log, and compares the bodies that it creates with those of the nodes."""
 
     def __init__(self, cluster: Cluster) -> None:

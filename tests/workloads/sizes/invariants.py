@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from quorate.chaos.simulation.workload import Watcher
 from quorate.cluster.state_machine.archive.records import Archive
 
 if TYPE_CHECKING:
@@ -27,7 +28,7 @@ _LENGTH = struct.Struct("<I4x")  # What precedes each frame of a snapshot.
 _MAGIC_BYTES = 4
 
 
-class SizePromises:
+class SizePromises(Watcher):
     """Checks the sizes. The limits are divided by `Plan.shrinks`, like those of the product."""
 
     def __init__(self, cluster: Cluster) -> None:

@@ -7,13 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-from quorate.chaos.simulation.hosts.clock import World
-from quorate.chaos.simulation.invariants.leader_stability import Health
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.workload import Watcher
 
 SLOW_SECONDS = 0.1
 SLOWER_FACTOR = 10  # A leader must give way if it is this much slower than a majority.
@@ -41,16 +38,21 @@ class _Leadership:
     waited_seconds: float = 0.0  # For how long nothing has stood in the way of that transfer.
 
 
-class SlowLeaders:
+class SlowLeaders(Watcher):
     """Follows each leader's writes."""
 
-    def __init__(self, world: World, health: Health, latency_seconds: float) -> None:
-        self._world = world
-        self._health = health
-        self._latency_seconds = latency_seconds
+    def __init__(self, cluster: Cluster) -> None:
+        self._world = cluster.world
+        self._judge = cluster.judge
+        self._health = cluster.judge.health
+        self._latency_seconds = cluster.plan.latency[1]
         self._leaders: dict[str, _Leadership] = {}
 
-    def ticked(
+    def leader_ticked(self, leader: SimulatedNode) -> None:
+        for rule, what in self._check_tick(leader, self._judge.nodes):
+            self._judge.broken(rule, what)
+
+    def _check_tick(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode]
     ) -> Iterator[tuple[str, str]]:
         """Update the record of *leader* after a tick, and check its transfers and slow writes."""

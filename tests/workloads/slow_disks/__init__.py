@@ -1,0 +1,1 @@
+"""Leaders with slow disks."""
