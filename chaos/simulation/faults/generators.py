@@ -38,14 +38,6 @@ def kill(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     yield Fault(at + draw_delay(rng), "start_all")
 
 
-def kill_repeatedly(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """Kill the first node again and again, each time soon after it could have become the leader."""
-    for number in range(6):
-        killed_at = at + number * rng.uniform(13.5, 14.0)
-        yield Fault(killed_at, "kill", (names[0],))
-        yield Fault(killed_at + 0.3, "start_all")
-
-
 def kill_many(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     for name in rng.sample(names, rng.randint(1, len(names))):
         yield Fault(at + rng.choice((0.0, 0.05)) * rng.random(), "kill", (name,))

@@ -50,7 +50,6 @@ class Cluster:
                 node.install(OLDEST_SERVED_VERSION)
         for node, priority in zip(self.nodes, plan.priorities, strict=False):
             node.configure(leader_priority=priority)
-            self.judge.preferred.priorities[node.name] = priority
         self.judge.nodes = self.nodes
         self.operator = Operator(world, self)
         self.retired: set[str] = set()  # Nodes whose hosts were removed permanently.

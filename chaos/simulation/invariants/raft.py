@@ -24,7 +24,6 @@ from quorate.chaos.simulation.invariants import agreement
 from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Health
 from quorate.chaos.simulation.invariants.membership import Members
-from quorate.chaos.simulation.invariants.priorities import PreferredLeaders
 from quorate.chaos.simulation.observer import Observer
 from quorate.chaos.simulation.workload import Watcher
 from quorate.cluster.raft.engine import Engine
@@ -170,7 +169,6 @@ class Judge:
         self._world = world
         self._newest = 0  # The highest log index in `self.ledger`.
         self.commit_safety = CommitSafety()
-        self.preferred = PreferredLeaders(world, self.health, self.leaders)
         self._committed_in: dict[int, int] = {}  # Index -> the term in which it was first applied.
         self._leased_at: dict[int | None, int] = {}  # The log index of each lease token.
         self._applied: dict[str, int] = {}  # Last index that each node applied since its start.
@@ -271,8 +269,6 @@ class Judge:
             self._detect_transfer(node, engine)
             for watcher in self.watchers:
                 watcher.leader_ticked(node)
-            for rule, what in self.preferred.ticked(node, self.nodes):
-                self.broken(rule, what)
         elif leads is not None:
             del self._leads[node.name]
             self._stepped_down(node, engine, leads)

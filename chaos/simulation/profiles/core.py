@@ -227,22 +227,6 @@ PROFILES: dict[str, WorkloadProfile] = {
             **SMALL_TASKS,
         },
     ),
-    "preferred-leader": WorkloadProfile(
-        "nodes have priorities as leaders, and fail again and again",
-        (generators.kill_repeatedly, generators.kill, generators.isolate, generators.pause),
-        (20.0, 30.0),
-        {
-            "nodes": (3, 3, 5),
-            "seconds": (90.0,),
-            "priorities": ((1,), (1,), (2, 1), (1, 1)),
-            "submitters": (1,),
-            "workers": (0,),
-            "readers": (0,),
-            "stewards": (0,),
-            "pause_seconds": (0.6,),
-            **SMALL_TASKS,
-        },
-    ),
     "narrow-links": WorkloadProfile(
         "one task needs longer than an election timeout to cross a link",
         (generators.kill,),

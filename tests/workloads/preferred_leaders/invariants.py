@@ -6,35 +6,38 @@ It applies to runs in which nodes have priorities, and in which nothing else beg
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
 
-from quorate.chaos.simulation.hosts.clock import World
-from quorate.chaos.simulation.invariants.leader_stability import Health
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.workload import Watcher
 
 STEADY_SECONDS = 9.0  # The target of a transfer must have run for at least this long.
 THIRD_TIME_SECONDS = 40.0  # The least pause before a third transfer to the same node.
 RETURN_SECONDS = 20.0  # A healthy node without setbacks leads after at most this long.
 
 
-class PreferredLeaders:
+class PreferredLeaders(Watcher):
     """Follows each leader's transfers."""
 
-    def __init__(self, world: World, health: Health, leaders: Mapping[int, str]) -> None:
-        self.priorities: Counter[str] = Counter()
-        self._world = world
-        self._health = health
-        self._leaders = leaders  # By term.
+    def __init__(self, cluster: Cluster) -> None:
+        names = (node.name for node in cluster.nodes)
+        self.priorities = Counter(dict(zip(names, cluster.plan.priorities, strict=False)))
+        self._world = cluster.world
+        self._judge = cluster.judge
+        self._health = cluster.judge.health
+        self._leaders = cluster.judge.leaders  # By term.
         self._targets: dict[str, str | None] = {}  # The target of each node's current transfer.
         # The times of the transfers, by the leader, its count of starts, and the target.
         self._transfers: dict[tuple[str, int, str], list[float]] = defaultdict(list)
         # Since when a node has been due to lead, by the leader's term and the node's name.
         self._due_since: dict[tuple[int, str], float] = {}
 
-    def ticked(
+    def leader_ticked(self, leader: SimulatedNode) -> None:
+        for rule, what in self._check_tick(leader, self._judge.nodes):
+            self._judge.broken(rule, what)
+
+    def _check_tick(
         self, leader: SimulatedNode, nodes: Sequence[SimulatedNode]
     ) -> Iterator[tuple[str, str]]:
         """Check *leader* after a tick."""
