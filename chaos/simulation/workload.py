@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from quorate.base.values.payloads import Stored
     from quorate.chaos.checkers.evidence import Evidence
     from quorate.chaos.simulation.clients.clients import Client
+    from quorate.chaos.simulation.faults.fault import Fault
     from quorate.chaos.simulation.faults.generators import FaultGenerator
     from quorate.chaos.simulation.history import Attempt
     from quorate.chaos.simulation.hosts.cluster import Cluster
@@ -52,6 +53,12 @@ class Watcher:
 
     def leader_ticked(self, leader: SimulatedNode) -> None:
         """Called after each tick of a node that leads."""
+
+    def first_applied(self, node: SimulatedNode, index: int) -> None:
+        """Called when *node* is the first to apply the entry at *index*."""
+
+    def injected(self, fault: Fault) -> None:
+        """Called when *fault* was injected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,46 +9,30 @@ from quorate.chaos.simulation.hosts.clock import Rng
 
 BEHIND_MS = (-3.6e6, -172.8e6)  # An hour, or two days.
 SLEEP_MS = 120e3
-# `correct_in_steps` begins by this second of a run or not at all, because lost time shows only if
-# the clocks are right again before the run ends.
-STEPS_BEGIN_BY = 10.0
 
 
 def set_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """All clocks are set back, and corrected a few seconds later."""
     yield Fault(at, "skew_all", (rng.choice(BEHIND_MS),))
-    yield from _correct(at + rng.uniform(0.5, 4.0), names, rng)
+    yield from correct(at + rng.uniform(0.5, 4.0), names, rng)
 
 
 def start_behind(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """The cluster is created on hosts whose clocks are behind. They are corrected at *at*."""
     yield Fault(0.0, "skew_all", (rng.choice(BEHIND_MS),))
-    yield from _correct(at, names, rng)
+    yield from correct(at, names, rng)
 
 
 def boot_behind(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """After an outage, all hosts start with clocks that are behind, until NTP corrects them."""
-    yield from _outage(at, names, error_ms=rng.choice(BEHIND_MS))
-    yield from _correct(at + rng.uniform(2.0, 4.0), names, rng)
+    yield from outage(at, names, error_ms=rng.choice(BEHIND_MS))
+    yield from correct(at + rng.uniform(2.0, 4.0), names, rng)
 
 
 def correct_while_down(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """All clocks are set back, and are right again after an outage."""
     yield Fault(at, "skew_all", (rng.choice(BEHIND_MS),))
-    yield from _outage(at + rng.uniform(1.0, 3.0), names, error_ms=0.0)
-
-
-def correct_in_steps(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """All clocks are two days behind, then one hour, maybe after an outage, and then right."""
-    if at > STEPS_BEGIN_BY:
-        return
-    yield Fault(at, "skew_all", (min(BEHIND_MS),))
-    at += rng.uniform(1.0, 3.0)
-    if rng.random() < 0.5:
-        yield from _outage(at, names, error_ms=max(BEHIND_MS))
-    else:
-        yield Fault(at, "skew_all", (max(BEHIND_MS),))
-    yield from _correct(at + rng.uniform(2.0, 4.0), names, rng)
+    yield from outage(at + rng.uniform(1.0, 3.0), names, error_ms=0.0)
 
 
 def sleep(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001 - a generator
@@ -56,7 +40,7 @@ def sleep(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: AR
     yield Fault(at, "sleep_all", (SLEEP_MS,))
 
 
-def _correct(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+def correct(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """Correct all clocks at once or one by one, sometimes while the leader changes."""
     yield from rng.choice(
         (
@@ -70,7 +54,7 @@ def _correct(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
         yield Fault(at + spread * rng.random(), "correct_clock", (name,))
 
 
-def _outage(at: float, names: list[str], *, error_ms: float) -> Iterator[Fault]:
+def outage(at: float, names: list[str], *, error_ms: float) -> Iterator[Fault]:
     """All nodes are down for two minutes, and start with clocks that have this error."""
     for name in names:
         yield Fault(at, "kill", (name,))

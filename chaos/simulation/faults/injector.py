@@ -252,14 +252,12 @@ def skew(cluster: Cluster, name: Argument, milliseconds: Argument) -> None:
         other.host.skew_ms = 0
     if not wrong:
         node.host.skew_ms = int(milliseconds)
-    cluster.judge.clocks.note_skew(cluster.nodes, is_majority=False)
 
 
 def skew_all(cluster: Cluster, milliseconds: Argument) -> None:
     """Give every wall clock the same error. An error of 0 corrects them all."""
     for node in cluster.nodes:
         node.host.skew_ms = int(milliseconds)
-    cluster.judge.clocks.note_skew(cluster.nodes, is_majority=True)
 
 
 def correct_clock(cluster: Cluster, name: Argument) -> None:

@@ -195,6 +195,8 @@ class Cluster:
             sentence = in_words(fault, leader=self._newest_leader().name)
             self.judge.log(f"{'repair' if fault.kind in REPAIRS else 'fault'}: {sentence}")
             injector.KINDS[fault.kind](self, *fault.args)
+            for watcher in self.watchers:
+                watcher.injected(fault)
 
     def heal(self) -> None:
         """Undo all faults that can be undone, and keep all nodes running from now on."""

@@ -18,7 +18,6 @@ from typing import Any, NamedTuple
 from quorate.base.values.events import Event
 from quorate.chaos.simulation.clients.clients import tag_of
 from quorate.chaos.simulation.history import Attempt, Outcome, RequestKind
-from quorate.chaos.simulation.invariants.cluster_time import Timekeeping
 from quorate.chaos.simulation.invariants.entries import (
     EntryResult,
     Finding,
@@ -85,7 +84,6 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
     """Apply the merged log to a new state machine, and repeat each read at its log index."""
     machine = StateMachine()
     invariants = LoadedInvariants(machine)
-    timekeeping = Timekeeping(machine)
     readers = [kind(machine) for workload in WORKLOADS for kind in workload.read_invariants]
     entry_replies: dict[int, Replies] = {}
     broken: list[Finding] = []
@@ -100,16 +98,12 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
         waiting[read.index].append(number)
     for index in sorted(ledger):
         applied = ledger[index]
-        if applied.reading is not None:
-            timekeeping.note_term(applied.term, applied.reading)
         if applied.command is not None:
             invariants.before()
             result = apply_entry(machine, index, applied)
             for reader in readers:
                 broken += reader.after(result.replies, result.events)
             broken += invariants.after(index, result.replies, result.events)
-            if applied.reading is not None:
-                broken += timekeeping.after(applied.reading, term=applied.term)
             entry_replies[index] = result.replies
             events += result.events
             accepted += _accepted_outcomes(result, tokens)
@@ -120,7 +114,6 @@ def replay(ledger: Mapping[int, Applied], reads: Sequence[Attempt]) -> Replayed:
             results[number] = machine.answer(reads[number].request)
             for reader in readers:
                 broken += reader.read(reads[number])
-    broken += timekeeping.finished()
     for reader in readers:
         broken += reader.finished()
     return Replayed(positions, replies, events, results, machine, accepted, entry_replies, broken)

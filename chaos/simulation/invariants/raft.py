@@ -21,7 +21,6 @@ from quorate.chaos.simulation.hosts.clock import World
 from quorate.chaos.simulation.hosts.network import Network
 from quorate.chaos.simulation.hosts.node import InjectedError, SimulatedNode
 from quorate.chaos.simulation.invariants import agreement
-from quorate.chaos.simulation.invariants.cluster_time import HostClocks, Reading
 from quorate.chaos.simulation.invariants.leader_stability import Health
 from quorate.chaos.simulation.invariants.membership import Members
 from quorate.chaos.simulation.observer import Observer
@@ -144,7 +143,6 @@ class Applied(NamedTuple):
     command: bytes | None
     state_hash: bytes
     node: str
-    reading: Reading | None = None  # None if a test built the log without a simulation.
 
 
 class Judge:
@@ -158,7 +156,6 @@ class Judge:
         # How often each notable event, such as a leadership transfer, occurred.
         self.counters: Counter[str] = Counter()
         self.health = Health(world, network)
-        self.clocks = HostClocks(world)
         self.observer = Observer(world)
         # For each node, the injected disk fault that allows the node to fail.
         self.excuses: dict[str, str] = {}
@@ -205,8 +202,9 @@ class Judge:
         known = self.ledger.get(index)
         if known is None:
             engine = engine_of(node)
-            reading = self.clocks.read(self.nodes, engine)
-            self.ledger[index] = Applied(term, command, state_hash, node.name, reading)
+            self.ledger[index] = Applied(term, command, state_hash, node.name)
+            for watcher in self.watchers:
+                watcher.first_applied(node, index)
             self._committed_in[index] = term if engine is None else engine.term
             self._newest = max(self._newest, index)
             self._world.record(b"applied", state_hash)

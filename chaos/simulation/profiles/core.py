@@ -6,9 +6,9 @@ and the values from which a seed chooses for some fields of `Plan`.
 
 from __future__ import annotations
 
-from quorate.chaos.simulation.faults import clocks, generators, sequences
+from quorate.chaos.simulation.faults import generators, sequences
 from quorate.chaos.simulation.faults.corruption import corrupt_one
-from quorate.chaos.simulation.workload import SMALL_TASKS, WorkloadProfile
+from quorate.chaos.simulation.workload import WorkloadProfile
 
 PROFILES: dict[str, WorkloadProfile] = {
     "late-words": WorkloadProfile(
@@ -184,47 +184,6 @@ PROFILES: dict[str, WorkloadProfile] = {
             "pause_seconds": (0.3,),
             "payload_bytes": (16,),
             "latency": ((0.0001, 0.0005), (0.001, 0.003)),
-        },
-    ),
-    "wrong-clocks": WorkloadProfile(
-        "the leader's clock is minutes or days wrong, or all nodes are down",
-        (sequences.skew_leader, sequences.skew_leader, sequences.skew_all_clocks),
-        (4.0, 6.0),
-        {
-            "nodes": (3, 5),
-            "seconds": (16.0,),
-            "submitters": (1,),
-            "workers": (1,),
-            "readers": (0,),
-            "payload_bytes": (16,),
-        },
-    ),
-    "corrected-clocks": WorkloadProfile(
-        "all clocks are behind and then corrected, also across outages, or all hosts sleep",
-        clocks.GENERATORS,
-        (4.0, 7.0),
-        {
-            "nodes": (1, 3, 3, 5),
-            "seconds": (16.0,),
-            "submitters": (1,),
-            "workers": (1,),
-            "readers": (0,),
-            "schedulers": (0, 1),
-            **SMALL_TASKS,
-        },
-    ),
-    "stepped-clocks": WorkloadProfile(
-        "all clocks are far behind, and are corrected in two steps",
-        (clocks.correct_in_steps,),
-        (4.0, 6.0),
-        {
-            "nodes": (1, 3),
-            "seconds": (20.0,),
-            "submitters": (1,),
-            "workers": (1,),
-            "readers": (0,),
-            "schedulers": (1,),
-            **SMALL_TASKS,
         },
     ),
     "narrow-links": WorkloadProfile(

@@ -12,6 +12,7 @@ from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.cluster.clock import CLOCK_REPLY_MS, TOLERANCE_MS
 from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from tests.chaos.simulation.stage import Stage
+from tests.workloads.clocks.invariants import HostClocks
 
 HOUR_MS = 3_600_000
 
@@ -38,7 +39,7 @@ def date_of_a_new_task(stage: Stage, leader: SimulatedNode, *, within: float) ->
 def test_the_leader_waits_for_the_clock_that_decides(stage: Stage) -> None:
     leader, _, slow = formed(stage)
     stage.do("slow_way", slow.name, leader.name, 0.1, 0.1)
-    stage.judge.clocks.note_skew(stage.nodes, is_majority=True)
+    stage.cluster.watcher(HostClocks).note_skew(stage.nodes, is_majority=True)
     leader.host.skew_ms = slow.host.skew_ms = HOUR_MS
     earliest_ms = leader.host.wall_ms() - TOLERANCE_MS
 

@@ -14,15 +14,18 @@ sets, and already did so when the entry was written.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from quorate.chaos.simulation.hosts.clock import World
+from quorate.chaos.simulation.faults.fault import Fault
+from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.host import EPOCH_MS
+from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.invariants.entries import Finding, apply_entry
+from quorate.chaos.simulation.invariants.raft import engine_of
+from quorate.chaos.simulation.runner import Simulation
+from quorate.chaos.simulation.workload import Watcher
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.state_machine.machine import StateMachine
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.hosts.node import SimulatedNode
 
 TOLERANCE_MS = 3_000  # With slow links, the state machine's clock can lag by this much.
 # How long the state machine's clock may stay wrong after the hosts' clocks are corrected.
@@ -31,6 +34,18 @@ SETTLED_MS = 3_000
 LOST_MS_MAX = 60_000
 # Outages in a run are much shorter than this, so a correction of this size cannot look like one.
 FAR_BEHIND_MS = 3_600_000
+
+
+def judge_time(run: Simulation) -> Iterator[Finding]:
+    """Apply the merged log to a new state machine, and check the time of each entry."""
+    machine = StateMachine()
+    timekeeping, readings = Timekeeping(machine), run.cluster.watcher(HostClocks).readings
+    for index, applied in sorted(run.judge.ledger.items()):
+        timekeeping.note_term(applied.term, readings[index])
+        if applied.command is not None:
+            apply_entry(machine, index, applied)
+            yield from timekeeping.after(readings[index], term=applied.term)
+    yield from timekeeping.finished()
 
 
 class Reading(NamedTuple):
@@ -44,11 +59,13 @@ class Reading(NamedTuple):
     were_only_set_back: bool
 
 
-class HostClocks:
+class HostClocks(Watcher):
     """Remembers during a run whether the hosts' wall clocks have been wrong."""
 
-    def __init__(self, world: World) -> None:
-        self._world = world
+    def __init__(self, cluster: Cluster) -> None:
+        self.readings: dict[int, Reading] = {}  # By log index.
+        self._world = cluster.world
+        self._nodes = cluster.nodes
         self._was_any_wrong = False
         self._was_majority_wrong = False  # Since the last reading.
         self._errors_ms: set[int] = set()  # The errors that clocks had since the last reading.
@@ -57,13 +74,20 @@ class HostClocks:
         self._untimed_index: int | None = None
         self._were_only_set_back = True
 
+    def injected(self, fault: Fault) -> None:
+        if fault.kind in ("skew", "skew_all"):
+            self.note_skew(self._nodes, is_majority=fault.kind == "skew_all")
+
+    def first_applied(self, node: SimulatedNode, index: int) -> None:
+        self.readings[index] = self._read(self._nodes, engine_of(node))
+
     def note_skew(self, nodes: Iterable[SimulatedNode], *, is_majority: bool) -> None:
         """Record that a fault has set one clock, or the clocks of a majority."""
         self._was_any_wrong = True
         self._was_majority_wrong |= is_majority
         self._errors_ms.update(node.host.skew_ms for node in nodes)
 
-    def read(self, nodes: Iterable[SimulatedNode], engine: Engine | None) -> Reading:
+    def _read(self, nodes: Iterable[SimulatedNode], engine: Engine | None) -> Reading:
         """Return the reading for an entry that *engine* has just applied.
 
         Call this once for each entry, in order: it also begins the period for the next reading.

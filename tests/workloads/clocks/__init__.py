@@ -1,0 +1,1 @@
+"""Dates and delays while the clocks of hosts are wrong or are corrected."""
