@@ -23,6 +23,7 @@ from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.campaign import RunSettings, Tally, reports, seeds_until_caught
 from quorate.chaos.simulation.campaign import shrink as smaller
 from quorate.chaos.simulation.faults.crash_points import CRASH
+from quorate.chaos.simulation.faults.injector import KINDS
 from quorate.chaos.simulation.faults.wording import in_words
 from quorate.chaos.simulation.plan import ORDINARY, Plan, is_setting
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
@@ -355,11 +356,16 @@ def _load_plan(seed: int, settings: RunSettings, plan_file: BinaryIO | None) -> 
             raise click.UsageError(
                 f"{plan_file.name} has the unknown setting {unknown[0]!r:.200}.{_clone_advice()}"
             )
-        return Plan.from_json(content)
+        plan = Plan.from_json(content)
+        if unknown := [fault.kind for fault in plan.faults if fault.kind not in KINDS]:
+            raise click.UsageError(
+                f"{plan_file.name} has the unknown fault {unknown[0]!r:.200}.{_clone_advice()}"
+            )
     except (ValueError, LookupError, TypeError) as error:
         raise click.UsageError(
             f"{plan_file.name} is not a plan that `chaos shrink` has written: {error!r:.200}"
         ) from None
+    return plan
 
 
 def _check_bug(name: str | None) -> None:

@@ -39,6 +39,13 @@ class WorkloadProfile(NamedTuple):
     shape: Mapping[str, tuple[Any, ...]]  # The plan's fields and knobs, with values to choose from.
 
 
+class FaultKind(NamedTuple):
+    """A kind of fault that a workload adds to those of `faults/injector.py`."""
+
+    inject: Callable[..., None]  # Its name is the `Fault.kind`. It gets the cluster and arguments.
+    sentence: str  # As in `faults/wording.py`.
+
+
 class Watcher:
     """Checks the nodes while they run, and reports to the cluster's judge.
 
@@ -75,6 +82,7 @@ class Workload:
     ordinary_faults: Callable[[Plan, bool], Iterable[FaultGenerator]] = lambda _plan, _may_lose: ()
 
     # The run.
+    fault_kinds: tuple[FaultKind, ...] = ()
     clients: Callable[[Plan], Mapping[type[Client], int]] = lambda _plan: {}  # How many of each.
     watchers: tuple[Callable[[Cluster], Watcher], ...] = ()
     settle: Callable[[Simulation], None] = lambda _run: None  # Runs on after the nodes converged.

@@ -9,6 +9,8 @@ from functools import cache
 from importlib import import_module
 from pkgutil import iter_modules, walk_packages
 
+from quorate.chaos.simulation.faults.injector import KINDS
+from quorate.chaos.simulation.faults.wording import SENTENCES
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
 from quorate.chaos.simulation.workload import Workload
 
@@ -18,7 +20,7 @@ KNOBS: dict[str, float] = {}
 
 @cache
 def load_workloads(package_name: str) -> None:
-    """Add each folder of a package to all later runs, with its profiles and planted bugs.
+    """Add each folder of a package to all later runs, with its profiles, faults and planted bugs.
 
     The folders that the package lists in `FIRST` come first, and then the others by name.
 
@@ -36,6 +38,8 @@ def load_workloads(package_name: str) -> None:
         WORKLOADS.append(workload)
         KNOBS.update(workload.knobs)
         PROFILES.update(workload.profiles)
+        for inject, sentence in workload.fault_kinds:
+            KINDS[inject.__name__], SENTENCES[inject.__name__] = inject, sentence
     for module in walk_packages(package.__path__, f"{package_name}."):
         if module.name.endswith("bugs"):
             import_module(module.name)  # This adds its bugs to their catalogue.

@@ -12,11 +12,6 @@ from typing import TYPE_CHECKING
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.faults.corruption import corrupt
 from quorate.chaos.simulation.faults.crash_points import CRASH
-from quorate.chaos.simulation.faults.disk_copies import (
-    put_back_copy,
-    put_back_copy_and_restart,
-    start_copy,
-)
 from quorate.chaos.simulation.faults.distant_follower import return_from_afar
 from quorate.chaos.simulation.faults.fault import Argument
 from quorate.chaos.simulation.faults.late_damage import damage_then_replace, damage_then_restart
@@ -286,13 +281,14 @@ def change_leader(cluster: Cluster, name: Argument | None = None) -> None:
     cluster.operator.change_leader(None if name is None else cluster.named(str(name)))
 
 
+# `load_workloads` adds those of features.
 KINDS: dict[str, Callable[..., None]] = {
     inject.__name__: inject
     for inject in (
         kill, cut_power, stop, start_all, pause, isolate, part, cut, mute, deafen, bridge, ring,
         reset, refuse, slow_link, slow_way, throttle, cut_clients, heal, slow_disk, fail_sync,
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
-        replace_member, change_leader, put_back_copy, put_back_copy_and_restart, start_copy,
+        replace_member, change_leader,
         damage_then_replace, damage_then_restart, return_from_afar,
         correct_clock, sleep_all, upgrade, damage_packs, refuse_packs, fail_upkeep, corrupt,
     )

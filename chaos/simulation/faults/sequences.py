@@ -242,22 +242,6 @@ def corrupt_acknowledged(at: float, names: list[str], rng: Rng) -> Iterator[Faul
     yield Fault(at + rng.uniform(2.0, 3.0), "heal", ("isolate",))
 
 
-def put_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """One node is restored from an older copy, and starts together with a node that was down."""
-    away, restored = rng.sample(names, 2)
-    age = rng.uniform(2.5, 5.0)
-    args = away, restored, age, rng.uniform(0.1, 2.5)
-    kind = rng.choices(("others run", "only they know", "they are late"), weights=(1, 1, 2))[0]
-    if kind == "others run":
-        yield Fault(at, "put_back_copy", args)
-    elif kind == "only they know":
-        # Only the late nodes can detect the copy, so they must be back within the timeout.
-        yield Fault(at, "put_back_copy_and_restart", (*args, rng.uniform(0.0, 4.0), 0.0))
-    else:
-        stays = rng.choice((0.3, age - 1.0, age - 0.3))
-        yield Fault(at, "put_back_copy_and_restart", (*args, rng.uniform(4.0, 11.0), stays))
-
-
 def damage_late(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A running node's files are damaged. Then a follower needs them, or the node itself does."""
     bits = rng.choice((1, 3, 10))
@@ -271,8 +255,3 @@ def damage_late(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
 def return_from_afar(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001
     """A follower catches up over a slow link, once the state has grown to some megabytes."""
     yield Fault(max(at, 7.0), "return_from_afar", (rng.choice((0.1, 0.25, 0.4)),))
-
-
-def start_copy(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """A running node is copied, and the copy runs at the same time."""
-    yield Fault(at, "start_copy", (rng.choice((LEADER, *names)),))

@@ -6,7 +6,7 @@ from quorate.chaos.simulation.faults.fault import LEADER, Fault
 
 ENDINGS = {"kill": "killed", "cut_power": "without power"}
 REPAIRS = ("heal", "start_all", "mend_disks", "correct_clock")  # These kinds undo faults.
-_IF_HEALTHY = "if the cluster is healthy, "
+IF_HEALTHY = "if the cluster is healthy, "
 # The numbers in braces are the positions of the fault's arguments.
 SENTENCES = {
     "kill": "{0} is killed",
@@ -47,14 +47,10 @@ SENTENCES = {
     "replace_member": "the operator begins to replace {0} with a new node",
     "change_leader": "the operator asks the leader to hand over to {0}",
     "fail_upkeep": "for {1:.2f} s, {0} fails to move ended tasks to the archive",
-    "put_back_copy": _IF_HEALTHY + "{0} stops, and in {2:.2f} s {1} gets its present disk back",
-    "put_back_copy_and_restart": _IF_HEALTHY
-    + "{0} stops, in {2:.2f} s {1} gets its present disk back, and then all nodes restart",
-    "start_copy": _IF_HEALTHY + "a copy of {0} starts on another host",
-    "damage_then_replace": _IF_HEALTHY + "the leader's disk is damaged, and a follower's is erased",
-    "damage_then_restart": _IF_HEALTHY + "the disk of {0} is damaged, and the node restarts later",
-    "return_from_afar": _IF_HEALTHY + "a follower stops, and returns with a delay of {0:.2f} s",
-    "corrupt": _IF_HEALTHY + "a bug corrupts the state of {0} at its next entry",
+    "damage_then_replace": IF_HEALTHY + "the leader's disk is damaged, and a follower's is erased",
+    "damage_then_restart": IF_HEALTHY + "the disk of {0} is damaged, and the node restarts later",
+    "return_from_afar": IF_HEALTHY + "a follower stops, and returns with a delay of {0:.2f} s",
+    "corrupt": IF_HEALTHY + "a bug corrupts the state of {0} at its next entry",
 }
 _HEAL_SENTENCES = {
     "isolate": "no node is cut off any more",

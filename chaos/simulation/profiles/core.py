@@ -275,21 +275,6 @@ PROFILES: dict[str, WorkloadProfile] = {
             "tail_entries": (1, 5),
         },
     ),
-    "older-copies": WorkloadProfile(
-        "data directories are restored from older copies, or a second node starts from a copy",
-        (sequences.put_back, sequences.put_back, sequences.start_copy),
-        (1.0, 3.0),
-        {
-            "nodes": (3,),
-            "seconds": (20.0,),
-            "submitters": (2, 3),
-            "workers": (0, 1),
-            "pause_seconds": (0.1,),
-            "burst": (1, 4),
-            "payload_bytes": (16,),
-            "latency": ((0.0005, 0.005), (0.0005, 0.02)),
-        },
-    ),
     "late-workers": WorkloadProfile(
         "tasks run longer than their leases, and results arrive late",
         (generators.cut_clients, generators.change_leader, generators.kill),

@@ -3,6 +3,7 @@
 import json
 import re
 import signal
+from dataclasses import replace
 
 import pytest
 
@@ -63,6 +64,17 @@ def test_what_belongs_to_a_feature_says_that_it_needs_a_clone(command_line, opti
     done = command_line.run("chaos", "replay", "1", *options.split())
 
     assert done.returncode == 2
+    assert "need a clone" in done.stderr
+
+
+def test_a_plan_with_the_fault_of_a_feature_says_that_it_needs_a_clone(command_line):
+    plan = replace(draw(1), knobs={}, faults=(Fault(1.0, "start_copy", ("leader",)),))
+    (command_line.directory / "plan").write_text(json.dumps(plan.as_json()))
+
+    done = command_line.run("chaos", "replay", "1", "--plan", "plan")
+
+    assert done.returncode == 2
+    assert "unknown fault 'start_copy'" in done.stderr
     assert "need a clone" in done.stderr
 
 

@@ -8,6 +8,7 @@ from quorate.chaos.simulation.workload import Workload, WorkloadProfile
 from tests.workloads.bodies import ending, packs
 from tests.workloads.bodies.clients import Archivist
 from tests.workloads.bodies.invariants import BodyPromises
+from tests.workloads.disk_copies.faults import put_back
 from tests.workloads.shapes import LARGE_BODIES
 
 BODIES = WorkloadProfile(
@@ -48,7 +49,7 @@ BODIES = WorkloadProfile(
 )
 RESTORED_BODIES = BODIES._replace(
     why="disks with large bodies are restored from older copies, damaged or replaced",
-    fault_generators=(sequences.put_back, sequences.damage_late),
+    fault_generators=(put_back, sequences.damage_late),
     shape={**BODIES.shape, "seconds": (20.0,), "is_upgraded": (False,)},
 )
 WITH_BODIES = 0.3  # The share of ordinary plans that have large bodies and small packs.

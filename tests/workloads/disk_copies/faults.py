@@ -7,15 +7,16 @@ progress. The workload profile that uses these faults injects no other faults.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
+from quorate.chaos.simulation.faults.fault import LEADER, Argument, Fault
 from quorate.chaos.simulation.faults.healthy_cluster import reserve
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.faults.fault import Argument
-    from quorate.chaos.simulation.hosts.cluster import Cluster
-    from quorate.chaos.simulation.hosts.disk import Files
-    from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.faults.wording import IF_HEALTHY
+from quorate.chaos.simulation.hosts.clock import Rng
+from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.hosts.disk import Files
+from quorate.chaos.simulation.hosts.node import SimulatedNode
+from quorate.chaos.simulation.workload import FaultKind
 
 SETTLED_SECONDS = 3.0  # The pause between two disk-copy faults.
 RESTART_SECONDS = 0.1
@@ -101,3 +102,37 @@ def _check_stopped(cluster: Cluster, copy: SimulatedNode) -> None:
             "a node must exit if it starts from a copy of a running node's disk",
             f"{copy.name} still runs",
         )
+
+
+def put_back(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    """One node is restored from an older copy, and starts together with a node that was down."""
+    away, restored = rng.sample(names, 2)
+    age = rng.uniform(2.5, 5.0)
+    args = away, restored, age, rng.uniform(0.1, 2.5)
+    kind = rng.choices(("others run", "only they know", "they are late"), weights=(1, 1, 2))[0]
+    if kind == "others run":
+        yield Fault(at, "put_back_copy", args)
+    elif kind == "only they know":
+        # Only the late nodes can detect the copy, so they must be back within the timeout.
+        yield Fault(at, "put_back_copy_and_restart", (*args, rng.uniform(0.0, 4.0), 0.0))
+    else:
+        stays = rng.choice((0.3, age - 1.0, age - 0.3))
+        yield Fault(at, "put_back_copy_and_restart", (*args, rng.uniform(4.0, 11.0), stays))
+
+
+def copy_one(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    """A running node is copied, and the copy runs at the same time."""
+    yield Fault(at, "start_copy", (rng.choice((LEADER, *names)),))
+
+
+KINDS = (
+    FaultKind(
+        put_back_copy, IF_HEALTHY + "{0} stops, and in {2:.2f} s {1} gets its present disk back"
+    ),
+    FaultKind(
+        put_back_copy_and_restart,
+        IF_HEALTHY
+        + "{0} stops, in {2:.2f} s {1} gets its present disk back, and then all nodes restart",
+    ),
+    FaultKind(start_copy, IF_HEALTHY + "a copy of {0} starts on another host"),
+)

@@ -1,0 +1,1 @@
+"""Data directories that are restored from older copies, or used twice."""
