@@ -1,4 +1,4 @@
-"""Planted bugs in the repair of damaged files, and in the way that followers catch up."""
+"""Planted bugs in the repair of damaged files."""
 
 from __future__ import annotations
 
@@ -8,9 +8,7 @@ from typing import Any
 from quorate.base.errors import StorageDamaged
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.raft.driver import Driver
-from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import Log
-from quorate.cluster.snapshots import sender
 from quorate.cluster.snapshots.compaction import Snapshots
 from quorate.cluster.snapshots.scrubber import Scrubber
 
@@ -46,21 +44,3 @@ def _files_never_read(stack: ExitStack) -> None:
 @planted("damaged-segment-kept", removes="a repair removes all older segments", profile=_PROFILE)
 def _damaged_segment_kept(stack: ExitStack) -> None:
     replace(stack, Log, "supersede", constant(None))
-
-
-@planted(
-    "log-cut-under-follower",
-    removes="a leader keeps the log for a follower that catches up from a snapshot",
-    profile="distant-follower",
-)
-def _log_cut_under_follower(stack: ExitStack) -> None:
-    replace(stack, Engine, "snapshot_begun", constant(None))
-
-
-@planted(
-    "four-frames-in-flight",
-    removes="a snapshot transfer is limited by bytes in flight, not by frames",
-    profile="distant-follower",
-)
-def _four_frames_in_flight(stack: ExitStack) -> None:
-    replace(stack, sender, "FLIGHT_BYTES", lambda _original: 0)

@@ -249,9 +249,3 @@ def damage_late(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
         yield Fault(at, "damage_then_replace", (bits,))
     else:
         yield Fault(at, "damage_then_restart", (rng.choice((LEADER, *names)), bits))
-
-
-# *names* is not needed, because the fault chooses a follower.
-def return_from_afar(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001
-    """A follower catches up over a slow link, once the state has grown to some megabytes."""
-    yield Fault(max(at, 7.0), "return_from_afar", (rng.choice((0.1, 0.25, 0.4)),))

@@ -49,7 +49,6 @@ SENTENCES = {
     "fail_upkeep": "for {1:.2f} s, {0} fails to move ended tasks to the archive",
     "damage_then_replace": IF_HEALTHY + "the leader's disk is damaged, and a follower's is erased",
     "damage_then_restart": IF_HEALTHY + "the disk of {0} is damaged, and the node restarts later",
-    "return_from_afar": IF_HEALTHY + "a follower stops, and returns with a delay of {0:.2f} s",
     "corrupt": IF_HEALTHY + "a bug corrupts the state of {0} at its next entry",
 }
 _HEAL_SENTENCES = {

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
+from quorate.chaos.simulation.faults.fault import Argument, Fault
 from quorate.chaos.simulation.faults.healthy_cluster import reserve
+from quorate.chaos.simulation.faults.wording import IF_HEALTHY
+from quorate.chaos.simulation.hosts.clock import Rng
+from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.network import Link
+from quorate.chaos.simulation.hosts.node import SimulatedNode
 from quorate.chaos.simulation.invariants.raft import engine_of
+from quorate.chaos.simulation.workload import FaultKind
 from quorate.cluster.replica import Replica
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.faults.fault import Argument
-    from quorate.chaos.simulation.hosts.cluster import Cluster
-    from quorate.chaos.simulation.hosts.node import SimulatedNode
 
 AWAY_SECONDS = 1.5
 BACKUP_SECONDS = 0.7  # Each backup makes the leader take a snapshot and shorten its log.
@@ -65,3 +66,16 @@ def _expect(cluster: Cluster, follower: SimulatedNode, within_seconds: float) ->
         cluster.change_links(follower, cluster.network.usual)
 
     cluster.world.after(within_seconds, check)
+
+
+# *names* is not needed, because the fault chooses a follower.
+def send_far_away(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:  # noqa: ARG001
+    """A follower catches up over a slow link, once the state has grown to some megabytes."""
+    yield Fault(max(at, 7.0), "return_from_afar", (rng.choice((0.1, 0.25, 0.4)),))
+
+
+KINDS = (
+    FaultKind(
+        return_from_afar, IF_HEALTHY + "a follower stops, and returns with a delay of {0:.2f} s"
+    ),
+)

@@ -1,0 +1,1 @@
+"""Followers that catch up over a slow link."""
