@@ -240,12 +240,3 @@ def corrupt_acknowledged(at: float, names: list[str], rng: Rng) -> Iterator[Faul
     yield Fault(at + 0.01, "isolate", (leader,))
     yield Fault(at + 0.1, "start_all")
     yield Fault(at + rng.uniform(2.0, 3.0), "heal", ("isolate",))
-
-
-def damage_late(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
-    """A running node's files are damaged. Then a follower needs them, or the node itself does."""
-    bits = rng.choice((1, 3, 10))
-    if rng.random() < 0.5:
-        yield Fault(at, "damage_then_replace", (bits,))
-    else:
-        yield Fault(at, "damage_then_restart", (rng.choice((LEADER, *names)), bits))

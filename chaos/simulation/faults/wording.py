@@ -47,8 +47,6 @@ SENTENCES = {
     "replace_member": "the operator begins to replace {0} with a new node",
     "change_leader": "the operator asks the leader to hand over to {0}",
     "fail_upkeep": "for {1:.2f} s, {0} fails to move ended tasks to the archive",
-    "damage_then_replace": IF_HEALTHY + "the leader's disk is damaged, and a follower's is erased",
-    "damage_then_restart": IF_HEALTHY + "the disk of {0} is damaged, and the node restarts later",
     "corrupt": IF_HEALTHY + "a bug corrupts the state of {0} at its next entry",
 }
 _HEAL_SENTENCES = {

@@ -221,22 +221,6 @@ PROFILES: dict[str, WorkloadProfile] = {
             "latency": ((0.0005, 0.005), (0.0005, 0.05)),
         },
     ),
-    "late-damage": WorkloadProfile(
-        "the files of a running node are damaged, and are read only later",
-        (sequences.damage_late,),
-        (1.0, 3.0),
-        {
-            "nodes": (3,),
-            "seconds": (20.0,),
-            "submitters": (1, 2),
-            "workers": (0, 1),
-            "pause_seconds": (0.1, 0.6),
-            "burst": (1,),
-            "payload_bytes": (16, 300),
-            "segment_bytes": (8_000, 100_000),
-            "sync_seconds": ((0.001, 0.004),),
-        },
-    ),
     "corrupted": WorkloadProfile(
         "a bug strikes one node: an entry raises, or its events or its state differ",
         (corrupt_one,),

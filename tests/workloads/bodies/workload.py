@@ -1,6 +1,6 @@
 """What the simulation runs for large bodies."""
 
-from quorate.chaos.simulation.faults import generators, sequences
+from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.faults.generators import FaultGenerator
 from quorate.chaos.simulation.hosts.clock import seeded_rng
 from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, Plan, shaped
@@ -9,6 +9,7 @@ from tests.workloads.bodies import ending, packs
 from tests.workloads.bodies.clients import Archivist
 from tests.workloads.bodies.invariants import BodyPromises
 from tests.workloads.disk_copies.faults import put_back
+from tests.workloads.late_damage.faults import damage_late
 from tests.workloads.shapes import LARGE_BODIES
 
 BODIES = WorkloadProfile(
@@ -49,7 +50,7 @@ BODIES = WorkloadProfile(
 )
 RESTORED_BODIES = BODIES._replace(
     why="disks with large bodies are restored from older copies, damaged or replaced",
-    fault_generators=(put_back, sequences.damage_late),
+    fault_generators=(put_back, damage_late),
     shape={**BODIES.shape, "seconds": (20.0,), "is_upgraded": (False,)},
 )
 WITH_BODIES = 0.3  # The share of ordinary plans that have large bodies and small packs.

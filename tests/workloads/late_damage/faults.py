@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
+from quorate.chaos.simulation.faults.fault import LEADER, Argument, Fault
 from quorate.chaos.simulation.faults.healthy_cluster import reserve
+from quorate.chaos.simulation.faults.wording import IF_HEALTHY
+from quorate.chaos.simulation.hosts.clock import Rng
+from quorate.chaos.simulation.hosts.cluster import Cluster
 from quorate.chaos.simulation.hosts.node import SCRUB_SECONDS
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.faults.fault import Argument
-    from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.workload import FaultKind
 
 REPAIR_SECONDS = SCRUB_SECONDS + 3.0  # By then, a node must have repaired its files.
 
@@ -39,3 +40,22 @@ def damage_then_restart(cluster: Cluster, name: Argument, bits: Argument) -> Non
     cluster.judge.counters["running nodes damaged"] += 1
     cluster.world.after(REPAIR_SECONDS, node.kill)
     cluster.world.after(REPAIR_SECONDS + 0.1, node.start)
+
+
+def damage_late(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
+    """A running node's files are damaged. Then a follower needs them, or the node itself does."""
+    bits = rng.choice((1, 3, 10))
+    if rng.random() < 0.5:
+        yield Fault(at, "damage_then_replace", (bits,))
+    else:
+        yield Fault(at, "damage_then_restart", (rng.choice((LEADER, *names)), bits))
+
+
+KINDS = (
+    FaultKind(
+        damage_then_replace, IF_HEALTHY + "the leader's disk is damaged, and a follower's is erased"
+    ),
+    FaultKind(
+        damage_then_restart, IF_HEALTHY + "the disk of {0} is damaged, and the node restarts later"
+    ),
+)

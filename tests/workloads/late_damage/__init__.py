@@ -1,0 +1,1 @@
+"""The repair of files that are damaged while their node runs."""
