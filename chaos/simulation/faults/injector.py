@@ -13,7 +13,6 @@ from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.faults.corruption import corrupt
 from quorate.chaos.simulation.faults.crash_points import CRASH
 from quorate.chaos.simulation.faults.fault import Argument
-from quorate.chaos.simulation.faults.upkeep import fail_upkeep
 from quorate.chaos.simulation.faults.wording import ENDINGS, moment_of
 from quorate.chaos.simulation.hosts.network import Link, both_ways
 
@@ -287,6 +286,6 @@ KINDS: dict[str, Callable[..., None]] = {
         reset, refuse, slow_link, slow_way, throttle, cut_clients, heal, slow_disk, fail_sync,
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader,
-        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs, fail_upkeep, corrupt,
+        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs, corrupt,
     )
 }  # fmt: skip

@@ -46,7 +46,6 @@ SENTENCES = {
     "remove_member": "the operator begins to remove {0}",
     "replace_member": "the operator begins to replace {0} with a new node",
     "change_leader": "the operator asks the leader to hand over to {0}",
-    "fail_upkeep": "for {1:.2f} s, {0} fails to move ended tasks to the archive",
     "corrupt": IF_HEALTHY + "a bug corrupts the state of {0} at its next entry",
 }
 _HEAL_SENTENCES = {

@@ -1,7 +1,8 @@
 """What the simulation runs for the largest sizes."""
 
-from quorate.chaos.simulation.faults import generators, upkeep
+from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workload import Workload, WorkloadProfile
+from tests.workloads.sizes import upkeep
 from tests.workloads.sizes.clients import Maximizer
 from tests.workloads.sizes.invariants import SizePromises
 
@@ -48,5 +49,6 @@ LARGEST_FULL = LARGEST._replace(
 WORKLOAD = Workload(
     profiles={"largest": LARGEST, "largest-full": LARGEST_FULL},
     clients=lambda plan: {Maximizer: plan.maximizers},
+    fault_kinds=upkeep.KINDS,
     watchers=(SizePromises,),
 )

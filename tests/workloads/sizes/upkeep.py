@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from quorate.chaos.simulation.faults.fault import LEADER, Argument, Fault
 from quorate.chaos.simulation.hosts.clock import Rng
-
-if TYPE_CHECKING:
-    from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.workload import FaultKind
 
 
 def fail_for_a_while(at: float, _names: list[str], rng: Rng) -> Iterator[Fault]:
@@ -22,3 +20,6 @@ def fail_upkeep(cluster: Cluster, name: Argument, seconds: Argument) -> None:
     replica = cluster.named(str(name)).replica
     if replica is not None:
         replica.fail_upkeep(float(seconds))
+
+
+KINDS = (FaultKind(fail_upkeep, "for {1:.2f} s, {0} fails to move ended tasks to the archive"),)
