@@ -194,13 +194,6 @@ def fill_disk(cluster: Cluster, name: Argument) -> None:
     cluster.judge.health.disturb(node.name, until=float("inf"))
 
 
-def refuse_packs(cluster: Cluster, name: Argument) -> None:
-    node = cluster.named(str(name))
-    node.host.disk.refuses_packs = True
-    cluster.judge.excuses[node.name] = "its disk had no room for a pack"
-    cluster.judge.health.disturb(node.name, until=float("inf"))
-
-
 def mend_disks(cluster: Cluster) -> None:
     for node in cluster.nodes:
         disk = node.host.disk
@@ -217,12 +210,6 @@ def flip_bit(cluster: Cluster, name: Argument) -> None:
     where = node.host.disk.flip_bit()
     if where is not None:
         cluster.judge.excuses[node.name] = where
-
-
-def damage_packs(cluster: Cluster, name: Argument, how: Argument, share: Argument) -> None:
-    """Damage a share of a node's packs (files with large values). The node must keep running."""
-    count = cluster.named(str(name)).host.disk.damage_packs(str(how), float(share))
-    cluster.judge.counters["packs damaged"] += count
 
 
 def wipe(cluster: Cluster, name: Argument) -> None:
@@ -286,6 +273,6 @@ KINDS: dict[str, Callable[..., None]] = {
         reset, refuse, slow_link, slow_way, throttle, cut_clients, heal, slow_disk, fail_sync,
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
         replace_member, change_leader,
-        correct_clock, sleep_all, upgrade, damage_packs, refuse_packs, corrupt,
+        correct_clock, sleep_all, upgrade, corrupt,
     )
 }  # fmt: skip

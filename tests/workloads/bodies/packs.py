@@ -1,13 +1,15 @@
-"""Generators of faults that concern packs, the files in which nodes store large bodies."""
+"""Faults that concern packs, the files in which nodes store large bodies."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from quorate.chaos.simulation.faults.crash_points import body_points
-from quorate.chaos.simulation.faults.fault import Fault
+from quorate.chaos.simulation.faults.fault import Argument, Fault
 from quorate.chaos.simulation.faults.generators import draw_delay, draw_target
 from quorate.chaos.simulation.hosts.clock import Rng
+from quorate.chaos.simulation.hosts.cluster import Cluster
+from quorate.chaos.simulation.workload import FaultKind
 
 # At these points, a node also changes which files hold its bodies.
 _SNAPSHOT_POINTS = (
@@ -54,3 +56,22 @@ def fail_writes(at: float, names: list[str], rng: Rng) -> Iterator[Fault]:
     """A disk has space for the log, but not for a pack."""
     yield Fault(at, "refuse_packs", (draw_target(names, rng),))
     yield Fault(at + draw_delay(rng), "mend_disks")
+
+
+def refuse_packs(cluster: Cluster, name: Argument) -> None:
+    node = cluster.named(str(name))
+    node.host.disk.refuses_packs = True
+    cluster.judge.excuses[node.name] = "its disk had no room for a pack"
+    cluster.judge.health.disturb(node.name, until=float("inf"))
+
+
+def damage_packs(cluster: Cluster, name: Argument, how: Argument, share: Argument) -> None:
+    """Damage a share of a node's packs (files with large values). The node must keep running."""
+    count = cluster.named(str(name)).host.disk.damage_packs(str(how), float(share))
+    cluster.judge.counters["packs damaged"] += count
+
+
+KINDS = (
+    FaultKind(refuse_packs, "the disk of {0} has no room for files with large values"),
+    FaultKind(damage_packs, "{2:.0%} of the files with large values on {0} are damaged"),
+)

@@ -75,6 +75,7 @@ WORKLOAD = Workload(
     clients=lambda plan: {Archivist: plan.body_bytes > 0},
     ordinary_plan=with_bodies,
     ordinary_faults=_ordinary_faults,
+    fault_kinds=packs.KINDS,
     watchers=(BodyPromises,),
     settle=ending.settle,
     at_end=ending.judge_clients,
