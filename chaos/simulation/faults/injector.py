@@ -272,7 +272,6 @@ KINDS: dict[str, Callable[..., None]] = {
         kill, cut_power, stop, start_all, pause, isolate, part, cut, mute, deafen, bridge, ring,
         reset, refuse, slow_link, slow_way, throttle, cut_clients, heal, slow_disk, fail_sync,
         fill_disk, mend_disks, flip_bit, wipe, skew, skew_all, crash, add_member, remove_member,
-        replace_member, change_leader,
-        correct_clock, sleep_all, upgrade, corrupt,
+        replace_member, change_leader, correct_clock, sleep_all, upgrade, corrupt,
     )
 }  # fmt: skip

@@ -2,5 +2,5 @@
 
 A profile sets the plan's load, latencies and sizes, and chooses the fault generators. Most profiles
 only make a situation more likely. A few faults occur only in profiles: a link that is slow in one
-direction, all clocks being ahead, and copied data directories.
+direction, and a node whose state is corrupted.
 """

@@ -1,4 +1,4 @@
-"""Profiles that test the log, elections, members, disks, clocks and plain tasks.
+"""Profiles that test the log, elections, members, disks and plain tasks.
 
 Each profile has a description, its fault generators, a range for the mean seconds between faults,
 and the values from which a seed chooses for some fields of `Plan`.

@@ -1,7 +1,7 @@
 """Checks that commands, reads and searches treat archived tasks like any other.
 
 The model is a dict that follows the events, and knows nothing of blocks or indexes. Other checkers
-cover why tasks are removed (`queues.py`, `disk_quota/`), keys (`duplicates.py`), files (`bodies/`).
+cover why tasks are removed (`queues/`, `disk_quota/`), keys (`idempotency/`), files (`bodies/`).
 """
 
 from __future__ import annotations

@@ -4,12 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    skip_sections,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 
 PROFILE = "steered"
