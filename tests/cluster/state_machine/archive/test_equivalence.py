@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 
 from quorate.cluster.state_machine.commands import Refused
+from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
+from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -116,6 +118,16 @@ def without_cursor(command):
     return replace(command, cursor=None) if getattr(command, "cursor", None) else command
 
 
+def allow_lookups(drivers):
+    """The maintenance mode holds the leader's lookups of dependencies, so interrupt the mode."""
+    for driver in drivers:
+        mode = driver.machine.state.of(Maintenance).mode
+        assert mode is not None
+        driver.do(EndMaintenance())
+        assert not driver.archive.awaited
+        driver.do(BeginMaintenance(mode.reason))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.integration) for seed in SLOW_SEEDS)]
@@ -134,6 +146,8 @@ def test_random_commands_have_the_same_effects(seed):
             expected, reply, _ = (driver.do(command) for driver in drivers)
             if not isinstance(command, Retry) or isinstance(expected, Refused):
                 assert reply == expected, command
+            if archived.archive.awaited:
+                allow_lookups(drivers)
         if index % 5 == 0:
             for driver in drivers:
                 driver.after(1_000)
