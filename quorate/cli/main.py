@@ -6,6 +6,7 @@ traceback.
 
 from __future__ import annotations
 
+import gc
 import importlib
 import sys
 from pathlib import Path
@@ -24,6 +25,7 @@ def main() -> None:
             run_under_init()
         prepare_process()
         read_single_quotes()
+        gc.disable()  # Until the command is imported. Collections would take a tenth of that time.
         sys.exit(importlib.import_module("quorate.cli.commands").run())
     except KeyboardInterrupt:  # Ctrl-C may also come during the imports.
         sys.exit(INTERRUPTED)

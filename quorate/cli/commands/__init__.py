@@ -232,6 +232,7 @@ def quorate() -> None:
     # Click has imported the command by now, but none of the user's code. Without this call, Python
     # would spend a fifth of a short command's time on freeing these modules at exit.
     gc.freeze()
+    gc.enable()  # See `main`.
 
 
 def run() -> int:
