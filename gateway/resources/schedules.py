@@ -170,6 +170,8 @@ ENDS_AT = Field("ends_at", _check_date, "No task is due after this time.")
 DRY_RUN = Field(
     "dry_run", field_types.boolean, "Change nothing, and return what would change.", default=False
 )
+_IN_UTC = {"properties": {TIMEZONE.name: {"const": "UTC"}}}
+_WHOLE_DAYS = {"properties": {EVERY.name: {"multipleOf": 86_400}}}
 SCHEDULE = Shape(
     "ScheduleDefinition",
     CRON,
@@ -184,7 +186,10 @@ SCHEDULE = Shape(
     DRY_RUN,
     owners.OWNERS,
     owners.WORKER,
-    rule={"oneOf": [{"required": [CRON.name]}, {"required": [EVERY.name]}]},
+    rule={
+        "oneOf": [{"required": [CRON.name]}, {"required": [EVERY.name]}],
+        "dependentSchemas": {EVERY.name: {"anyOf": [_IN_UTC, _WHOLE_DAYS]}},
+    },
 )
 
 NOTE = Field(

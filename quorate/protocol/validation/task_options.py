@@ -464,12 +464,13 @@ CHILD_TASK = Shape(
     only_with={option.name: option.needs for option in _OF_CHILD if option.needs},
 )
 NOT_OF_RECIPIENT = frozenset({"id", "idempotency_key", "implicit", UPLOAD.name, *DEBOUNCE_OPTIONS})
-_OF_RECIPIENT = [option for option in _TABLE if option.name not in NOT_OF_RECIPIENT]
+_OF_RECIPIENT = [option for option in _TABLE if option.name not in {*NOT_OF_RECIPIENT, "unique"}]
 RECIPIENT = Shape(
     "Recipient",
     TYPE,
     DATA,
     *_OF_RECIPIENT,
+    Field("unique", field_types.one_of({"unfinished": True}), "Always `unfinished`, if given."),
     never_together=(OPTIONS["delay"], OPTIONS["run_at"]),
     only_with={option.name: option.needs for option in _OF_RECIPIENT if option.needs},
 )

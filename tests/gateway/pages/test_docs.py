@@ -122,6 +122,38 @@ def test_a_body_may_be_omitted_if_an_empty_object_is_valid() -> None:
             assert is_required != is_valid(schema, {}), route.path
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("timing", "is_allowed"),
+    [
+        ({"every": 900}, True),
+        ({"every": 900, "timezone": "UTC"}, True),
+        ({"every": 900, "timezone": "Europe/Berlin"}, False),
+        ({"every": 2 * 86_400, "timezone": "Europe/Berlin"}, True),
+        ({"cron": "@hourly", "timezone": "Europe/Berlin"}, True),
+    ],
+)
+def test_an_interval_has_a_time_zone_only_if_it_is_whole_days(
+    timing: dict[str, Any], *, is_allowed: bool
+) -> None:
+    schema = docs.document()["components"]["schemas"]["ScheduleDefinition"]
+
+    assert is_valid(schema, {**timing, "task": {"type": "report"}}) == is_allowed
+
+
+@pytest.mark.slow
+def test_the_task_of_a_message_is_unique_only_while_it_is_unfinished() -> None:
+    schema = docs.document()["components"]["schemas"]["MessageToTask"]
+
+    allowed = [
+        unique
+        for unique in ("waiting", "unfinished", 60)
+        if is_valid(schema, {"task": {"type": "chat", "unique": unique}})
+    ]
+
+    assert allowed == ["unfinished"]
+
+
 def test_a_batch_is_taken_in_lines_too() -> None:
     content = described()["post", "/tasks/batch"]["requestBody"]["content"]
 
