@@ -16,7 +16,7 @@ def test_the_samples_of_responses_have_only_real_fields():
     with BlockingClient() as client:
         client.submit("echo", 1)
         event = next(client.events(from_oldest=True))
-        answers = [event, client.call("cluster_log"), client.cluster()]
+        answers = [event, client.call("cluster_log")]
 
     for sample, answer in zip(code("docs/reference/observing.md", ""), answers, strict=True):
         assert [key for key in re.findall(r'"\w+":', sample) if key not in json.dumps(answer)] == []
