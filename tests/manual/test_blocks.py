@@ -9,6 +9,7 @@ import click
 import pytest
 import yaml
 
+import quorate
 from quorate.conversion.reports import UNDECLARED
 from quorate.gateway.access import tokens
 from quorate.gateway.resources.catalogue import CALLS
@@ -73,6 +74,13 @@ def check_folders(text):
     for indent, name in re.findall(r"^( *)(\w+)/", text, re.MULTILINE):
         top = top if indent else ROOT / name
         assert (top / name if indent else top).is_dir(), name
+
+
+def check_errors(text):
+    parents = {0: quorate.QuorateError}
+    for lines, name in re.findall(r"^(.*── )(\w+)", text, re.MULTILINE):
+        parents[len(lines)] = getattr(quorate, name)
+        assert issubclass(parents[len(lines)], parents[len(lines) - 4])
 
 
 def check_frames(text):
@@ -147,6 +155,7 @@ CHECKS = {
     ("html", "<progress"): checked_on_a_node,
     ("text", ""): checked_on_a_node,
     ("", "quorate/"): check_folders,
+    ("", "QuorateError"): check_errors,
     ("", "→"): check_frames,
     ("", "quorates://"): check_celery_url,
     ("", ("id: ", '{"entries"', "max by")): checked_on_a_node,
