@@ -336,16 +336,12 @@ STAYS_FROM: Final = 11
 DIAGNOSES_FROM: Final = 11
 # An action selects a workflow by the error of its step (`records/error_filters.py`).
 INNERMOST_ERRORS_FROM: Final = 11
-# A change of a queue or a limit can keep the other settings (`flow_control/merging.py`).
-MERGED_SETTINGS_FROM: Final = 11
 # The id of a signal or a message counts within its name (`workflows/signals.py`, `sending.py`).
 NAMED_IDS_FROM: Final = 11
 # A unique task can submit its own next run, with a delay or a date (`unique/duplicates.py`).
 NEXT_RUNS_FROM: Final = 11
 # Only its owners give a schedule another type of task (`schedules/changes.py`).
 OWNED_TYPES_FROM: Final = 11
-# A result can have a text that names its unset fields (`payloads.with_unset`).
-UNSET_FIELDS_FROM: Final = 11
 # The cluster records up to which time it has forgotten ended tasks (`tasks/forgetting.py`).
 FORGOTTEN_FROM: Final = 11
 # A failed batch does not run an item again that allows no retries (`tasks/outcomes.py`).
