@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
-from quorate.base.values.rule_versions import SAFE_RESUME_FROM
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
@@ -293,7 +292,6 @@ async def survey_matches(service: Service, command: ActOnTasks, *, is_preview: b
     survey = Survey(retry, is_of_cancelled=command.filter.status is TaskStatus.CANCELLED)
     until, examined = end_of_search(), 0
     may_stop = command.from_step is None and command.visible is None
-    may_stop &= service.rules >= SAFE_RESUME_FROM
     result = await service.read(query, queries.FRESH)
     survey.arrival = result.value.arrival
     while True:
@@ -329,8 +327,6 @@ async def _relatives(
     Raises:
         Problem: one is a child in a hidden queue.
     """
-    if task.left_out is None and task.refused is not None:
-        raise of_refusal(task.refused, {})
     found: list[Relative] = []
     until = end_of_search()
     pending = task.relatives if is_preview or retry.visible else ()

@@ -65,13 +65,10 @@ def retry_of(resume: Operation | ActOnTasks, task_id: str) -> Retry:
 
 
 def plan(
-    state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None, rules: int = 0
+    state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None
 ) -> Path | LeftOut:
-    """How *retry* resumes *task*, or why it leaves the task out. A plain resume ignores *group*.
-
-    *rules* are as in `retries.check`.
-    """
-    is_plain, rules = retry.from_step is None, rules or state.machine_version
+    """How *retry* resumes *task*, or why it leaves the task out. A plain resume ignores *group*."""
+    is_plain, rules = retry.from_step is None, state.machine_version
     is_undone = is_plain and compensations.has_compensated(task)
     if rules >= SAFE_RESUME_FROM:
         owes_steps = is_plain and compensations.owes_steps(task)
@@ -91,7 +88,7 @@ def plan(
         return "unselected"
     if retry.accepted and not settling.has_completed_all(task, retry.accepted):
         return "unfinished"
-    path = retries.check(state, relatives, task, retry, rules)
+    path = retries.check(state, relatives, task, retry)
     if isinstance(path, Path):
         return path
     # The retry is refused. That does not matter if the retry of an ancestor will resume the task.

@@ -99,13 +99,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
     return refused or Accepted(task.id, task.status)
 
 
-def check(
-    state: State, relatives: Relatives, task: Task, command: Retry, rules: int = 0
-) -> Path | Refused:
-    """Decide whether *task* can be retried, apart from the quotas. This changes nothing.
-
-    A preview asks for newer *rules* than the state has.
-    """
+def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Path | Refused:
+    """Decide whether *task* can be retried, apart from the quotas. This changes nothing."""
     if settling.is_in_place(task, command):
         return _refuse_settling(task, command) or Path([])
     if task.status not in RETRYABLE:
@@ -132,7 +127,7 @@ def check(
         return unknown_step(task, command.from_step)
     if command.settled and (refused := _refuse_settling(task, command)):
         return refused
-    is_safe = command.is_resume and (rules or state.machine_version) >= SAFE_RESUME_FROM
+    is_safe = command.is_resume and state.machine_version >= SAFE_RESUME_FROM
     if is_safe:
         obstacle = _obstacle(relatives, task, start, command)
     else:

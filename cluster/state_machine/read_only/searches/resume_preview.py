@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import ClassVar, Final, Literal, NamedTuple
 
 from quorate.base.values.new_task import NO_EXTRAS
-from quorate.base.values.rule_versions import SAFE_RESUME_FROM
 from quorate.base.values.step_values import (
     CANCEL,
     KEY_SEPARATOR,
@@ -23,8 +22,7 @@ from quorate.base.values.step_values import (
 )
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.search import BLOCK_WORK, Search
-from quorate.cluster.state_machine.commands import Refused, too_early
-from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.operations import ancestors, resumes
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.filtered_actions import ACTIONS
@@ -99,7 +97,7 @@ class Candidate(NamedTuple):
     queue: str
     type: str
     left_out: resumes.LeftOut | None
-    refused: Refused | None  # Why it is `skipped`, or why it must wait for the upgrade.
+    refused: Refused | None  # Why it is `skipped`.
     group: str | None  # Set if it has begun to compensate.
     ancestors: tuple[str, ...]
     relatives: tuple[Relative, ...]  # Its children and dependants.
@@ -131,7 +129,7 @@ def preview_resume(state: State, query: PreviewResume) -> Candidate | None:
     )
     if task is None:
         return None
-    path = retries.check(state, relatives, task, query.retry, SAFE_RESUME_FROM)
+    path = retries.check(state, relatives, task, query.retry)
     left_out: resumes.LeftOut | None = None if isinstance(path, Path) else "skipped"
     overtaking = Overtaking(state, relatives, OperationKind.RESUME, takes_overtaken=False)
     found = _candidate(state, relatives, task, query.retry, left_out)
@@ -170,7 +168,7 @@ def list_resumable(state: State, query: ListResumable) -> Candidates:
         examined += visit.examined + visit.surcharge
         if (task := visit.task) is not None and action.applies(state, task):
             retry = resumes.retry_of(resume, task.id)
-            path = resumes.plan(state, relatives, task, retry, resume.group, SAFE_RESUME_FROM)
+            path = resumes.plan(state, relatives, task, retry, resume.group)
             if not isinstance(path, str) and overtaking.by_any_task(task):
                 path = "overtaken"
             one = _candidate(state, relatives, task, retry, path if isinstance(path, str) else None)
@@ -231,9 +229,7 @@ def _candidate(
     lost = [step for step in retries.lost_steps(task, retry) if step not in settlement.given]
     kept = step_losses.kept_keys(steps, start) if start and not retry.goes_forward else None
     renewed = [step for step in lost if kept is not None and step.name not in kept]
-    checked = retries.check(state, relatives, task, retry, SAFE_RESUME_FROM) if left_out else None
-    if left_out is None and state.machine_version < SAFE_RESUME_FROM:
-        checked = _needed_upgrade(state, relatives, task, retry, kept)
+    checked = retries.check(state, relatives, task, retry) if left_out else None
     has_cancel = step_losses.is_called_off(task) or retries.keeps_cancel(relatives, task, retry)
     keeps_cancel = CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost
     forward = compensations.forward_step(task)
@@ -247,7 +243,7 @@ def _candidate(
         type=task.spec.type,
         left_out=left_out,
         refused=checked if isinstance(checked, Refused) else None,
-        group=compensations.group_of(task, SAFE_RESUME_FROM)
+        group=compensations.group_of(task, state.machine_version)
         if compensations.has_begun(task)
         else None,
         ancestors=tuple([ancestor.id for ancestor in relatives.lineage(task)][1:]),
@@ -274,25 +270,6 @@ def _settled(task: Task, settlement: settling.Settlement) -> Settled:
     may_repeat = not all(map(settling.has_completed, rerun))
     past_from = start.name if start else None
     return Settled(given, passed, accepted, may_repeat, is_encrypted, past_from, later)
-
-
-def _needed_upgrade(
-    state: State, relatives: Relatives, task: Task, retry: Retry, kept: dict[str, None] | None
-) -> Refused | None:
-    """A refusal if the rules of the last release would do something else than the preview says."""
-    steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
-    if start is None:
-        loses_cancel = task.status is not FAILED or step_losses.withdraws_cancel(steps)
-        differs = loses_cancel and retries.keeps_cancel(relatives, task, retry)
-    elif kept is None:
-        differs = start.name.startswith(TIMEOUT_PREFIX)
-    else:
-        cancel = steps.by_name.get(CANCEL)
-        lost = step_losses.resumed_steps(task, start, goes_forward=False)
-        differs = bool(kept) or (cancel in lost) != (cancel in step_losses.lost_steps(steps, start))
-    if differs or isinstance(retries.check(state, relatives, task, retry), Refused):
-        return too_early(state.machine_version, f"this resume of task {task.id}", SAFE_RESUME_FROM)
-    return None
 
 
 def _lists(

@@ -318,46 +318,6 @@ def test_a_filter_takes_cancelled_plain_tasks_but_no_cancelled_workflow(driver):
     assert (operation.skipped, driver.statuses("plain", "a")) == (1, ["pending", "cancelled"])
 
 
-def _cancelled_before_failing(driver):
-    driver.start("a")
-    driver.add("a", saved("pay#1"))
-    driver.do(Cancel("a"))
-    driver.fail("a", retry=False)
-
-
-def _timed_out(driver):
-    driver.block("a", sleep("timeout:go#1"))
-    driver.after(1_000)
-    driver.give_up("a")
-
-
-@pytest.mark.parametrize(
-    ("prepare", "retry", "needs_upgrade"),
-    [
-        (lambda driver: driver.undo("a"), PLAIN, False),
-        (lambda driver: driver.undo("a", FAILED_REFUND), forward(), False),
-        (lambda driver: driver.undo("a", REFUND), Retry.resuming("a", "pay"), False),
-        (lambda driver: driver.undo("a", REFUND), PLAIN, True),
-        (
-            lambda driver: driver.break_down("a", RAISED, failed("x")),
-            Retry.resuming("a", "x"),
-            True,
-        ),
-        (_cancelled_before_failing, PLAIN, True),
-        (_timed_out, forward("timeout:go#1"), True),
-    ],
-)
-def test_the_preview_says_whether_the_released_rules_would_do_the_same(
-    prepare, retry, needs_upgrade
-):
-    driver = Clerk(10)
-    prepare(driver)
-
-    assert bool(driver.preview(retry).refused) == needs_upgrade
-    driver.do(RaiseVersion(NEWEST_VERSION))
-    assert driver.preview(retry).refused is None
-
-
 def test_a_workflow_that_earlier_rules_have_cancelled_by_force_can_go_forward():
     driver = Clerk(10)
     driver.block("a", saved("pay#1"))
