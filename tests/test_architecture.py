@@ -53,7 +53,7 @@ LAYERS = {
     "queries": ("read_only",),
     "the machine": (
         "all_parts", "timers", "versions", "general_commands", "handlers", "hashing", "machine",
-        "snapshot", "invariants", "new_cluster",
+        "snapshot", "new_cluster",
     ),
 }  # fmt: skip
 # Files and folders that share the place of another, so that both may import each other.

@@ -55,6 +55,9 @@ class Watcher:
     def check(self) -> None:
         """Called at regular intervals."""
 
+    def check_state(self, node_name: str, machine: StateMachine) -> None:
+        """Called at regular intervals for each node that serves, unless a fault corrupted it."""
+
     def disk_changed(self, node: SimulatedNode) -> None:
         """Called when a file of *node* was replaced or removed."""
 

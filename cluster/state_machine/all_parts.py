@@ -20,7 +20,6 @@ from quorate.cluster.state_machine.maintenance.part import MAINTENANCE
 from quorate.cluster.state_machine.memory.notification_space import NOTIFICATION_SPACE
 from quorate.cluster.state_machine.messages.hand_over import MESSAGES
 from quorate.cluster.state_machine.operations.part import OPERATIONS
-from quorate.cluster.state_machine.output.part import OUTPUT
 from quorate.cluster.state_machine.owners.declared_types import DECLARED_TYPES
 from quorate.cluster.state_machine.owners.in_force import DECLARATIONS
 from quorate.cluster.state_machine.owners.part import OWNERS
@@ -66,7 +65,6 @@ PARTS = Parts(
     SCHEDULER,
     OWNERS,
     PAUSES,
-    OUTPUT,
     UPLOADS,
     WORKFLOWS,
     DISK,

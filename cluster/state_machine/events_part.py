@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import pairwise
 from types import MappingProxyType
 
 from quorate.base.values.events import Event, Position, values_of_event
@@ -62,23 +61,6 @@ def _free(state: State) -> Iterator[None]:
     yield
 
 
-def _check(state: State) -> Iterator[str]:
-    """The stored events are sorted, and their number and total size are within the limits."""
-    kept = list(state.ring)
-    if len(kept) > event_history.EVENTS_MAX or state.ring.bytes_used > event_history.BYTES_MAX:
-        yield (
-            f"{len(kept)} events of {state.ring.bytes_used} bytes are kept; the limits are "
-            f"{event_history.EVENTS_MAX} events and {event_history.BYTES_MAX} bytes"
-        )
-    if state.ring.bytes_used != sum(map(event_history.bytes_of, kept)):
-        yield f"the events are wrongly counted as {state.ring.bytes_used} bytes"
-    positions = [state.ring.dropped, *(event.position for event in kept)]
-    if any(before >= after for before, after in pairwise(positions)):
-        yield "the events are not in order"
-    if positions[-1].index > state.now.index:
-        yield f"an event has index {positions[-1].index}, above the newest entry {state.now.index}"
-
-
 EVENTS = Part(
     records=None,
     sections=(
@@ -87,7 +69,5 @@ EVENTS = Part(
     ),
     loaded=_loaded,
     free=_free,
-    check=_check,
-    bytes_used=None,
     new_cluster=_forget_all,
 )

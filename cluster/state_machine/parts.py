@@ -1,7 +1,7 @@
 """The interface by which a feature adds a *part* to the state. `all_parts.py` lists the parts.
 
-Snapshots, timers, the invariants, the memory count and the freeing of a replaced state all go
-through that list, so a feature declares each of these once, in its own folder.
+Snapshots, timers and the freeing of a replaced state all go through that list, so a feature
+declares each of these once, in its own folder.
 """
 
 from __future__ import annotations
@@ -43,10 +43,6 @@ class Part:
     # Empties the large collections of a replaced state and breaks their reference cycles, a few
     # milliseconds' work per step. None if the records can be dropped in one step.
     free: Callable[[State], Iterator[None]] | None
-    # Yields a message for each violated invariant, from a full scan. Only tests call it.
-    check: Callable[[State], Iterator[str]] | None
-    # The part's share of `State.bytes_used`, from a full scan. None if it has a limit of its own.
-    bytes_used: Callable[[State], int] | None
     timers: tuple[Timer, ...] = ()
 
     # Runs after the last section of a snapshot. Raises ValueError if something is missing.

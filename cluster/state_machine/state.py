@@ -1,9 +1,9 @@
 """The whole replicated state: plain data, and the methods that record events.
 
 The logic that changes the state is in other modules. Data derived from tasks and workers
-(sub-queues, worker groups, timers, counters, the listing) is kept here too. The invariants
-specify what the derived data must contain. Features keep their records in their own folders, and
-get them with `state.of(Records)`.
+(sub-queues, worker groups, timers, counters, the listing) is kept here too. The invariants in
+`tests/cluster/state_machine/invariants/` specify what the derived data must contain. Features keep
+their records in their own folders, and get them with `state.of(Records)`.
 """
 
 from __future__ import annotations

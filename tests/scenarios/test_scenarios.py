@@ -20,7 +20,6 @@ from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
 from quorate.cluster.state_machine.event_history import Entry
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import HeldLease
 from quorate.cluster.state_machine.operations.commands import PurgeQueue, RetryDead
@@ -54,6 +53,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     SubmittedTask,
 )
 from quorate.cluster.state_machine.tasks.queries import GetTimeline
+from tests.cluster.state_machine.invariants import check
 
 HERE = Path(__file__).parent
 # The limit is so low that a scenario can show what happens when old events are deleted.

@@ -28,7 +28,6 @@ from quorate.chaos.simulation.workload import Watcher
 from quorate.cluster.raft.engine import Engine
 from quorate.cluster.raft.log import EVICTED, Log
 from quorate.cluster.raft.membership import Configuration
-from quorate.cluster.state_machine import invariants
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations.records import Operations
@@ -376,8 +375,8 @@ class Judge:
             if engine.is_out or self.corrupted.is_excused(node.name, self._world.now):
                 continue
             self.observer.observe(node, engine.applied_index, node.replica.machine.state_hash)
-            for sentence in invariants.check(node.replica.machine):
-                self.broken("the state machine's invariants", f"{node.name}: {sentence}")
+            for watcher in self.watchers:
+                watcher.check_state(node.name, node.replica.machine)
 
     def _check_majority(self, node: SimulatedNode, engine: Engine) -> None:
         """A leader without a majority must step down in time."""

@@ -17,7 +17,7 @@ from quorate.cluster.state_machine.archive.records import (
     Block,
     Staged,
 )
-from quorate.cluster.state_machine.archiving import invariants, removals, sealing
+from quorate.cluster.state_machine.archiving import removals, sealing
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.layouts import Layout
@@ -186,8 +186,6 @@ ARCHIVE = Part(
         ),
     ),
     free=None,
-    check=invariants.check,
-    bytes_used=invariants.bytes_used,
     timers=(
         Timer(Clock.CLUSTER, sealing.next_urgent_ms, sealing.run_urgent, Urgency.URGENT),
         Timer(Clock.WALL, sealing.next_ms, sealing.run_due, Urgency.BACKGROUND),

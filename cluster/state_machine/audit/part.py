@@ -115,7 +115,5 @@ AUDIT = Part(
         Section("audit_records", _dump_records, _load_records),
     ),
     free=None,
-    check=None,
-    bytes_used=None,
     timers=(Timer(Clock.WALL, _next_ms, _expire),),
 )

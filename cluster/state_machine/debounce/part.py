@@ -78,16 +78,6 @@ def _free(state: State) -> Iterator[None]:
         yield
 
 
-def _check(state: State) -> Iterator[str]:
-    for record in state.of(DebounceKeys):
-        task = state.task(record.task_id)
-        is_open = (
-            task is not None and task.number == record.task_number and not task.status.is_final
-        )
-        if is_open != (record.until_ms is None):
-            yield f"the debounced key of task {record.task_id} expires at {record.until_ms}"
-
-
 def _next_ms(state: State) -> int | None:
     first = state.of(DebounceKeys).expiring.first
     return None if first is None else first.until_ms
@@ -106,8 +96,6 @@ DEBOUNCE_KEYS = Part(
     records=DebounceKeys,
     sections=(Section("debounce_keys", _dump, _load),),
     free=_free,
-    check=_check,
-    bytes_used=lambda state: sizes.DEBOUNCE_KEY_BYTES * len(state.of(DebounceKeys)),
     timers=(Timer(Clock.CLUSTER, _next_ms, _forget_due),),
     task_opened=lambda state, task: state.of(DebounceKeys).opened(task),
     task_ended=lambda state, task: state.of(DebounceKeys).ended(task, state.now.cluster_ms),

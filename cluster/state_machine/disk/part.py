@@ -8,7 +8,6 @@ from typing import ClassVar
 from quorate.base.values.rule_versions import DISK_QUOTA_FROM
 from quorate.cluster.state_machine.commands import Command, Noted
 from quorate.cluster.state_machine.descriptions import all_fields
-from quorate.cluster.state_machine.disk.invariants import check
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import all_queues
@@ -66,7 +65,5 @@ DISK = Part(
     sections=(Section("disk_quotas", _dump, _load),),
     loaded=_count_shared,
     free=lambda state: state.disk.drain(),
-    check=check,
-    bytes_used=None,
     new_cluster=_forget_members,
 )

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.base.values.rule_versions import MISSING_LIMITS_FROM, ROUND_ROBIN_FROM
 from quorate.cluster.state_machine.flow_control.changes import hold_for_missing, limit_queue
-from quorate.cluster.state_machine.flow_control.invariants import check
 from quorate.cluster.state_machine.parts import (
     Loading,
     Part,
@@ -219,8 +218,6 @@ LIMITS = Part(
     ),
     loaded=_loaded,
     free=_free,
-    check=check,
-    bytes_used=None,
 )
 # `Limiter.last_sort_key`, by which `savings.py` finds out whether a task was overtaken.
 SAVINGS = Part(
@@ -229,6 +226,4 @@ SAVINGS = Part(
         Section("last_turns", lambda state: batches(_last_sort_keys(state)), _load_last_sort_keys),
     ),
     free=None,
-    check=None,
-    bytes_used=None,
 )

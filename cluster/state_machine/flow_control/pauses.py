@@ -6,7 +6,6 @@ task that began them. Running tasks go on.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import NamedTuple
 
 from quorate.base.values.events import EVENT_ERROR_MAX
@@ -72,7 +71,7 @@ def begin(state: State, task: Task, name: str, duration_ms: int, of_step: Limits
     if earlier is not None:
         _forget(state, earlier)
     pause = Pause(until_ms, name, tenant or "")
-    state.bytes_used += _bytes_of(pause)
+    state.bytes_used += pause_bytes(pause)
     _add(state, pause)
     state.emit_cluster_event("limit_paused", detail=PauseSubject(name, tenant).to_text())
     return None
@@ -144,7 +143,7 @@ def _end(state: State, limit: Limit, pause: Pause) -> None:
 
 def _forget(state: State, pause: Pause) -> None:
     state.flow.pauses.remove(pause)
-    state.bytes_used -= _bytes_of(pause)
+    state.bytes_used -= pause_bytes(pause)
 
 
 def _update_limiter(state: State, limit: Limit, tenant: str | None, until_ms: int | None) -> None:
@@ -155,7 +154,7 @@ def _update_limiter(state: State, limit: Limit, tenant: str | None, until_ms: in
         usage.reopen(state, limiter)
 
 
-def _bytes_of(pause: Pause) -> int:
+def pause_bytes(pause: Pause) -> int:
     return sizes.PAUSE_BYTES + sizes.text_bytes(pause.tenant)
 
 
@@ -168,23 +167,9 @@ def _load(loading: Loading, *rows: Row) -> None:
         _add(loading.state, Pause(until_ms, name, tenant))
 
 
-def _check(state: State) -> Iterator[str]:
-    """Limits, limiters and the list of timers agree on the pauses."""
-    limits = state.flow.by_key.values()
-    listed = sorted(pause for limit in limits for pause in limit.pauses.values())
-    if listed != list(state.flow.pauses):
-        yield "the timers of pauses do not match the pauses of limits"
-    for limit in limits:
-        for tenant, limiter in limit.limiters.items():
-            if limiter.paused_until_ms != limit.paused_until_ms(tenant):
-                yield f"limiter {limiter.key} has the wrong end of a pause"
-
-
 PAUSES = Part(
     records=None,
     sections=(Section("pauses", _dump, _load, is_before_tasks=True),),
     free=None,  # The part `LIMITS` replaces `State.flow`.
-    check=_check,
-    bytes_used=lambda state: sum(map(_bytes_of, state.flow.pauses)),
     timers=(Timer(Clock.WALL, _next_ms, _end_due),),
 )

@@ -19,13 +19,13 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.state import State
 
 
-def _all_streaks(state: State) -> Iterator[Streak]:
+def all_streaks(state: State) -> Iterator[Streak]:
     for standing in state.of(Standings).by_work.values():
         yield from standing.streaks.values()
 
 
 def _streak_rows(state: State) -> Iterator[Row]:
-    for streak in _all_streaks(state):
+    for streak in all_streaks(state):
         yield streak.work, streak.worker, streak.failures, streak.held_ms, streak.probe_ms
 
 
@@ -49,20 +49,6 @@ def _load_witnesses(loading: Loading, *rows: Row) -> None:
         loading.state.of(Standings).by_work[work].witnesses[number] = witness
 
 
-def _check(state: State) -> Iterator[str]:
-    active = state.groups.of_worker
-    for work, standing in state.of(Standings).by_work.items():
-        is_held = any(streak.held_ms is not None for streak in standing.streaks.values())
-        if is_held and not standing.witnesses:
-            yield f"a worker is held back from {work} without a witness"
-        if not all(number in active for number in (*standing.streaks, *standing.witnesses)):
-            yield f"the standing of {work} has a worker that is not active"
-    timed = [(each.worker, each.work) for each in _all_streaks(state) if each.probe_ms is not None]
-    barred = [(number, work) for number, group in active.items() for work in group.barred]
-    if sorted(timed) != sorted(barred):
-        yield "the worker groups do not match the workers that are held back"
-
-
 HELD_BACK = Part(
     records=Standings,
     sections=(
@@ -72,7 +58,5 @@ HELD_BACK = Part(
         ),
     ),
     free=None,
-    check=_check,
-    bytes_used=None,
     timers=(Timer(Clock.CLUSTER, streaks.next_probe_ms, streaks.allow_probe),),
 )

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
-from quorate.cluster.state_machine.idempotency import records
 from quorate.cluster.state_machine.idempotency.records import (
     REMEMBERED_MS,
     DeletedTasks,
@@ -46,19 +43,6 @@ def _load_keys(loading: Loading, *rows: Row) -> None:
         loading.state.of(Keys).add(key._replace(queue=loading.intern(key.queue)))
 
 
-def _check_keys(state: State) -> Iterator[str]:
-    """Each idempotency key is in the index, and the keys are sorted by expiry time."""
-    times = []
-    for record in state.of(Keys):
-        times.append(record.created_ms)
-        if record not in state.of(Keys).find(record.slot):
-            yield f"the key of task {record.task_id} is missing from the index"
-    if times != sorted(times):
-        yield "the idempotency keys are not sorted by expiry time"
-    if len(times) > records.KEYS_MAX:
-        yield f"{len(times)} idempotency keys are remembered; the limit is {records.KEYS_MAX}"
-
-
 def _next_ms(state: State) -> int | None:
     keys = state.of(Keys)
     return keys.next_ms() if keys.in_order else None
@@ -93,14 +77,10 @@ IDEMPOTENCY_KEYS = Part(
         Section("keys", _dump_keys, _load_keys),
     ),
     free=None,
-    check=_check_keys,
-    bytes_used=lambda state: sizes.KEY_BYTES * len(state.of(Keys)),
     timers=(Timer(Clock.WALL, _next_ms, _forget_due),),
 )
 DELETED_TASKS = Part(
     records=DeletedTasks,
     sections=(Section("deleted_tasks", _dump_deleted, _load_deleted),),
     free=None,
-    check=None,
-    bytes_used=lambda _state: 0,
 )

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from quorate.cluster.state_machine.maintenance.records import Maintenance, Restriction
-from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.registry import answers
@@ -52,13 +50,6 @@ def _load_types(loading: Loading, *rows: Row) -> None:
         loading.state.of(Maintenance).refused_types[type_] = Restriction(*stop)
 
 
-def _check(state: State) -> Iterator[str]:
-    for operation in state.of(Operations):
-        may_be_held = state.of(Maintenance).mode is not None and operation.finished_ms is None
-        if operation.is_held and not may_be_held:
-            yield f"operation {operation.id} is held, but it has finished or the mode is off"
-
-
 MAINTENANCE = Part(
     records=Maintenance,
     sections=(
@@ -66,6 +57,4 @@ MAINTENANCE = Part(
         Section("refused_types", _dump_types, _load_types),
     ),
     free=None,
-    check=_check,
-    bytes_used=None,
 )

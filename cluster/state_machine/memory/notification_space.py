@@ -7,7 +7,6 @@ these notifications would fit. Results, deletions and the runs of notifications 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from quorate.base.values.new_task import DEFAULT_NAMESPACE
@@ -87,7 +86,7 @@ def unfinished_newest(state: State) -> Task | None:
     return None if task is None or task.status.is_final else task
 
 
-def _running_count(state: State) -> int:
+def running_count(state: State) -> int:
     return sum(
         task.spec.notify is not None
         for worker in state.tables.workers.values()
@@ -107,13 +106,7 @@ def _load(loading: Loading, _namespace: str, task_id: str) -> None:
 
 
 def _count_running(loading: Loading) -> None:
-    loading.state.of(Notifying).running = _running_count(loading.state)
-
-
-def _check(state: State) -> Iterator[str]:
-    counted, found = state.of(Notifying).running, _running_count(state)
-    if counted != found:
-        yield f"{counted} tasks with notify are counted as running, {found} found"
+    loading.state.of(Notifying).running = running_count(loading.state)
 
 
 NOTIFICATION_SPACE = Part(
@@ -121,6 +114,4 @@ NOTIFICATION_SPACE = Part(
     sections=(Section("newest_notification", _dump, _load),),
     loaded=_count_running,
     free=None,
-    check=_check,
-    bytes_used=None,
 )

@@ -32,9 +32,7 @@ from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.unique.records import UniqueTasks
-from quorate.cluster.state_machine.workflows.records import Workflows
 
 _PARTS: Final = disk_quota.PARTS  # `memory_bytes_max` is divided into this many parts.
 _PARTS_UNENDED: Final = 6  # Unfinished tasks may use this many parts.
@@ -378,21 +376,3 @@ def count_out(state: State, task: Task) -> None:
     if not task.created.tasks:
         size += sizes.STAMP_BYTES
     state.bytes_used -= size
-
-
-def bytes_ended(state: State) -> int:
-    """The expected value of `state.bytes_ended`, from a full scan."""
-    tasks = [sizes.task_bytes(task) for task in state.all_tasks() if task.status.is_final]
-    tasks.append(state.of(Archive).task_memory)
-    shared = state.of(Workflows).shared.values()
-    outcomes = [sizes.shared_bytes(outcome) for outcome in shared if not outcome.unfinished]
-    return sum(tasks) + sum(outcomes) + state.of(Store).evictable.memory
-
-
-def bytes_used(state: State) -> int:
-    """The expected value of `state.bytes_used`, from a full scan.
-
-    Events, operations and paused queues are not included. They have separate limits, which add up
-    to a few MiB.
-    """
-    return sum([part.bytes_used(state) for part in state.parts if part.bytes_used is not None])

@@ -97,8 +97,6 @@ MESSAGES = Part(
     records=None,
     sections=(),
     free=None,
-    check=None,
-    bytes_used=None,
     task_ended=task_ended,
     needs_extras=True,
 )

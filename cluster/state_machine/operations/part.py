@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from quorate.cluster.state_machine.layouts import Layout
 from quorate.cluster.state_machine.maintenance.records import Maintenance
-from quorate.cluster.state_machine.operations import bulk_operations, records
+from quorate.cluster.state_machine.operations import bulk_operations
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
 from quorate.cluster.state_machine.parts import (
     Clock,
@@ -65,31 +63,6 @@ def _load_erasures(loading: Loading, before: int, *erasing: tuple[str, str]) -> 
     loading.state.of(Maintenance).erasing.update(erasing)
 
 
-def _check(state: State) -> Iterator[str]:
-    """Unfinished and finished operations are in separate lists. Neither list exceeds its limit."""
-    operations = state.of(Operations)
-    for part, is_finished in ((operations.open, False), (operations.finished, True)):
-        for key, operation in part.items():
-            if operation.id != key:
-                yield f"operation {operation.id} is stored under the key {key}"
-            if (operation.finished_ms is not None) != is_finished:
-                yield f"operation {operation.id} has the wrong end time {operation.finished_ms}"
-            if operation.done > operation.total:
-                yield (
-                    f"operation {operation.id} has done {operation.done} of {operation.total} tasks"
-                )
-    finished = [operation.finished_ms or 0 for operation in operations.finished.values()]
-    if finished != sorted(finished):
-        yield "the finished operations are not sorted by end time"
-    if len(operations.open) > records.OPEN_MAX or len(finished) > records.REMEMBERED_MAX:
-        yield (
-            f"{len(operations.open)} open and {len(finished)} finished operations are kept; "
-            f"the limits are {records.OPEN_MAX} and {records.REMEMBERED_MAX}"
-        )
-    if any(key in operations.finished for key in operations.open):
-        yield "an operation is both open and finished"
-
-
 OPERATIONS = Part(
     records=Operations,
     sections=(
@@ -97,8 +70,6 @@ OPERATIONS = Part(
         Section("erasures", _dump_erasures, _load_erasures),
     ),
     free=None,
-    check=_check,
-    bytes_used=None,
     timers=(
         Timer(
             Clock.CLUSTER,

@@ -59,7 +59,7 @@ def declare_types(state: State, command: DeclareTypes) -> Noted | Refused:
     new = tuple(sorted(dict.fromkeys(command.types if command.prunes else old + command.types)))
     if new == old:
         return Noted(is_news=False)
-    need = _bytes_of(name, new) - _bytes_of(name, old)
+    need = types_bytes(name, new) - types_bytes(name, old)
     if refused := quota.claim_setting(state, need, what="the names of the types need", cause=()):
         return refused
     if new:
@@ -74,12 +74,8 @@ def _list(state: State, _query: ListDeclaredTypes) -> dict[str, tuple[str, ...]]
     return dict(sorted(state.of(DeclaredTypes).by_application.items()))
 
 
-def _bytes_of(application: str, types: tuple[str, ...]) -> int:
+def types_bytes(application: str, types: tuple[str, ...]) -> int:
     return sizes.TYPE_OPTIONS_BYTES + sizes.values_bytes((application, types)) if types else 0
-
-
-def _bytes_used(state: State) -> int:
-    return sum(_bytes_of(*row) for row in state.of(DeclaredTypes).by_application.items())
 
 
 def _dump(state: State) -> Contents:
@@ -94,6 +90,4 @@ DECLARED_TYPES = Part(
     records=DeclaredTypes,
     sections=(Section("declared_types", _dump, _load),),
     free=None,
-    check=None,
-    bytes_used=_bytes_used,
 )

@@ -89,7 +89,7 @@ def declare(state: State, command: Declare) -> Turn | Refused:
         return refused
     declarations = state.of(Declarations)
     in_force, turn = _decide(state, command)
-    need = _bytes_of(in_force) - _bytes_of(declarations.in_force)
+    need = records_bytes(in_force) - records_bytes(declarations.in_force)
     if refused := quota.claim_setting(state, need, what="the declarations need", cause=()):
         return refused
     declarations.in_force = in_force
@@ -176,19 +176,15 @@ def report(state: State, command: ReportUnapplied) -> Noted | Refused:
         return refused
     texts = {**declarations.problems, command.worker_id: command.text}
     problems = {worker: texts[worker] for worker in live(workers, texts) if texts[worker]}
-    need = _bytes_of(problems) - _bytes_of(declarations.problems)
+    need = records_bytes(problems) - records_bytes(declarations.problems)
     if refused := quota.claim_setting(state, need, what="the report needs", cause=()):
         return refused
     declarations.problems = problems
     return Noted(is_news=True)
 
 
-def _bytes_of(records: Mapping[Any, object]) -> int:
+def records_bytes(records: Mapping[Any, object]) -> int:
     return sum(sizes.TYPE_OPTIONS_BYTES + sizes.values_bytes(row) for row in records.items())
-
-
-def _bytes_used(state: State) -> int:
-    return _bytes_of(state.of(Declarations).in_force) + _bytes_of(state.of(Declarations).problems)
 
 
 def _dump_in_force(state: State) -> Contents:
@@ -216,6 +212,4 @@ DECLARATIONS = Part(
         ),
     ),
     free=None,
-    check=None,
-    bytes_used=_bytes_used,
 )

@@ -7,13 +7,11 @@ from collections.abc import Iterator
 from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.owners.disowning import Item, Kind, find
 from quorate.cluster.state_machine.parts import Contents, Loading, Part, Row, Section, batches
-from quorate.cluster.state_machine.records.queues import Queue
-from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 
 
-def _items(state: State) -> Iterator[tuple[Kind, Item]]:
+def owned_items(state: State) -> Iterator[tuple[Kind, Item]]:
     """Each item that can have owners."""
     for limit in state.flow.listing:
         yield Kind.LIMIT, limit
@@ -24,7 +22,7 @@ def _items(state: State) -> Iterator[tuple[Kind, Item]]:
 
 
 def _dump(state: State) -> Contents:
-    owned = ((kind, item) for kind, item in _items(state) if item.owners)
+    owned = ((kind, item) for kind, item in owned_items(state) if item.owners)
     rows = ((kind.value, DEFAULT_NAMESPACE, item.name, item.owners) for kind, item in owned)
     return batches(rows, lambda row: sum(map(len, row[-1])))
 
@@ -37,17 +35,8 @@ def _load(loading: Loading, *rows: Row) -> None:
         item.owners = loading.intern(owners)
 
 
-def _check(state: State) -> Iterator[str]:
-    for kind, item in _items(state):
-        is_unset = isinstance(item, Queue) and item.settings == NO_SETTINGS
-        if item.owners != (() if is_unset else tuple(sorted(dict.fromkeys(item.owners)))):
-            yield f"{kind} {item.name} has the owners {item.owners}"
-
-
 OWNERS = Part(
     records=None,
     sections=(Section("owners", _dump, _load),),
     free=None,
-    check=_check,
-    bytes_used=None,  # A schedule's size includes its owners.
 )

@@ -1,7 +1,7 @@
 """The steps of one task (a workflow), as plain data with counts. `workflows/` has the rules.
 
 A step is a function that the handler calls, a sleep, a signal, a child task, a dependency or a
-request to cancel. It is *open* until it ends with an *outcome*. `workflows/invariants.py` checks
+request to cancel. It is *open* until it ends with an *outcome*. The tests' invariants check
 the counts, the list of changes and the waits against the steps.
 """
 

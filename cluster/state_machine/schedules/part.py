@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.parts import (
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
 from quorate.cluster.state_machine.schedules import due_occurrences
-from quorate.cluster.state_machine.schedules.invariants import check
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules
 from quorate.cluster.state_machine.schedules.sizes import schedule_bytes
 from quorate.cluster.state_machine.state import State
@@ -91,8 +90,6 @@ SCHEDULES = Part(
         Section("schedules", _dump, _load),
     ),
     free=None,
-    check=check,
-    bytes_used=lambda state: sum(map(schedule_bytes, state.of(Schedules))),
     timers=(Timer(Clock.WALL, due_occurrences.next_ms, due_occurrences.take_due),),
     task_opened=_task_opened,
     task_ended=_task_ended,

@@ -21,7 +21,6 @@ from quorate.cluster.state_machine.parts import (
     Urgency,
     batches,
 )
-from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.limiters import Waiter
 from quorate.cluster.state_machine.records.queues import Queues
 from quorate.cluster.state_machine.records.ready.bundles import bundle_all, bundle_new
@@ -35,10 +34,7 @@ from quorate.cluster.state_machine.records.ready.worker_groups import (
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.scheduling import (
-    invariants,
-    queue_invariants,
     round_robin,
-    worker_invariants,
     workers,
 )
 from quorate.cluster.state_machine.scheduling.batches import end_due, next_ms
@@ -65,8 +61,6 @@ QUEUES = Part(
     records=None,
     sections=(TablesSection("paused", _dump_paused, _load_paused),),
     free=_free_queues,
-    check=queue_invariants.check,
-    bytes_used=None,
 )
 
 # `_worker_bytes` ignores this many queues of a worker. Released versions allow no more, so their
@@ -184,8 +178,6 @@ WORKERS = Part(
     ),
     loaded=_workers_loaded,
     free=_free_workers,
-    check=worker_invariants.check,
-    bytes_used=lambda state: sum(map(sizes.worker_bytes, state.all_workers())),
     timers=(
         Timer(Clock.CLUSTER, workers.next_expiry_ms, workers.expire_due, Urgency.URGENT),
         Timer(Clock.CLUSTER, workers.next_removal_ms, workers.remove_due, Urgency.URGENT),
@@ -347,7 +339,5 @@ SCHEDULER = Part(
     ),
     loaded=_scheduler_loaded,
     free=_free_sub_queues,
-    check=invariants.check,
-    bytes_used=None,
     timers=(Timer(Clock.WALL, next_ms, end_due, Urgency.ORDINARY),),
 )

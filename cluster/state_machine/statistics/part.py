@@ -49,8 +49,6 @@ STATISTICS = Part(
         Section("periods", _dump_periods, _load_periods),
     ),
     free=None,
-    check=None,
-    bytes_used=None,  # Each table limits the number and the size of its periods.
 )
 
 
@@ -67,8 +65,6 @@ REFUSED_STARTS = Part(
     records=RefusedStarts,
     sections=(Section("refused_starts", _dump_refused, _load_refused),),
     free=None,
-    check=None,
-    bytes_used=None,  # It has a fixed number of rows at most.
 )
 
 
@@ -86,8 +82,6 @@ LAPSES = Part(
     records=Lapses,
     sections=(Section("lapses", _dump_lapses, _load_lapses),),
     free=None,
-    check=None,
-    bytes_used=None,  # It limits the number of its minutes and their groups.
 )
 
 
@@ -103,6 +97,4 @@ KNOWN_SIGNALS = Part(
     records=KnownSignals,
     sections=(Section("known_signals", _dump_signals, _load_signals),),
     free=None,
-    check=None,
-    bytes_used=None,  # It has a fixed number of rows at most.
 )

@@ -20,8 +20,6 @@ from quorate.cluster.state_machine.parts import (
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store import receipts, writes
 from quorate.cluster.state_machine.store.records import (
-    BUCKET_BYTES,
-    RECEIPT_BYTES,
     Item,
     Receipt,
     Store,
@@ -72,28 +70,6 @@ def _free(state: State) -> Iterator[None]:
         yield
 
 
-def _check(state: State) -> Iterator[str]:
-    store, rebuilt = state.of(Store), Store()
-    for item in store:
-        rebuilt.add(item)
-    if _derived(store) != _derived(rebuilt):
-        yield "the indexes and counts of the store do not match its keys"
-
-
-def _derived(store: Store) -> object:
-    buckets = [(b.name, b.count, b.size, [*b.items]) for b in store.buckets]
-    return buckets, [*store.expiring], [*store.eviction_order], store.kept, store.evictable
-
-
-def _bytes_used(state: State) -> int:
-    store = state.of(Store)
-    return (
-        sum([item.memory_bytes for item in store])
-        + BUCKET_BYTES * len(store.buckets)
-        + RECEIPT_BYTES * sum(map(len, store.receipts.values()))
-    )
-
-
 STORE = Part(
     records=Store,
     sections=(
@@ -102,8 +78,6 @@ STORE = Part(
     ),
     loaded=_count_bodies,
     free=_free,
-    check=_check,
-    bytes_used=_bytes_used,
     timers=(
         Timer(Clock.CLUSTER, writes.next_eviction_ms, writes.evict, Urgency.URGENT),
         Timer(Clock.CLUSTER, receipts.next_ms, receipts.drop_due),

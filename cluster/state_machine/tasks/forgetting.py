@@ -115,6 +115,4 @@ FORGOTTEN = Part(
     records=Forgotten,
     sections=(Section("forgotten", _dump, _load),),
     free=None,
-    check=None,
-    bytes_used=lambda _state: 0,
 )

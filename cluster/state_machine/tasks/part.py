@@ -45,7 +45,6 @@ from quorate.cluster.state_machine.records.tasks import (
 )
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import deadlines, overruns, restoring, timeouts
-from quorate.cluster.state_machine.tasks.invariants import check
 
 KEYS_A_STEP = 1_000  # `_free` pauses after this many ordering keys.
 SPECS_BYTES_MAX = 4 << 20  # A section ends with the task whose spec takes its specs to this size.
@@ -249,16 +248,6 @@ def _free(state: State) -> Iterator[None]:
         yield from tasks.drain()
 
 
-def _bytes_used(state: State) -> int:
-    tasks = list(state.all_tasks())
-    return (
-        sum(map(sizes.task_bytes, tasks))
-        + sum(map(sizes.spec_bytes, dict.fromkeys(task.spec.plain for task in tasks)))
-        + sizes.STAMP_BYTES * len(dict.fromkeys(task.created for task in tasks))
-        + sizes.OVERRUN_BYTES * len(state.flow.overruns.by_token)
-    )
-
-
 TASKS = Part(
     records=None,
     sections=(
@@ -268,8 +257,6 @@ TASKS = Part(
     ),
     loaded=_loaded,
     free=_free,
-    check=check,
-    bytes_used=_bytes_used,
     timers=(
         Timer(Clock.CLUSTER, timeouts.next_ms, timeouts.pass_deadline, Urgency.URGENT),
         Timer(Clock.CLUSTER, overruns.next_ms, overruns.end_due, Urgency.URGENT),
@@ -281,7 +268,5 @@ EVICTION = Part(
     records=None,
     sections=(),
     free=None,
-    check=None,
-    bytes_used=None,
     timers=(Timer(Clock.CLUSTER, deadlines.next_eviction_ms, deadlines.evict, Urgency.URGENT),),
 )

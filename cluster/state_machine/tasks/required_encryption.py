@@ -68,7 +68,7 @@ def set_rule(state: State, command: SetEncryptionRule) -> Noted | Refused:
     new = None if clear is None else EncryptionRule(command.type, command.parameter, clear)
     if new == old:
         return Noted(is_news=False)
-    need = _bytes_of(new) - _bytes_of(old)
+    need = rule_bytes(new) - rule_bytes(old)
     if refused := quota.claim_setting(state, need, what="the rule needs", cause=()):
         return refused
     if new is None:
@@ -84,12 +84,8 @@ def list_rules(state: State, _query: ListEncryptionRules) -> tuple[EncryptionRul
     return tuple(sorted(state.of(EncryptionRules).by_type.values()))
 
 
-def _bytes_of(rule: EncryptionRule | None) -> int:
+def rule_bytes(rule: EncryptionRule | None) -> int:
     return 0 if rule is None else sizes.TYPE_OPTIONS_BYTES + sizes.values_bytes(rule)
-
-
-def _bytes_used(state: State) -> int:
-    return sum(map(_bytes_of, state.of(EncryptionRules).by_type.values()))
 
 
 def _dump(state: State) -> Contents:
@@ -105,6 +101,4 @@ REQUIRED_ENCRYPTION = Part(
     records=EncryptionRules,
     sections=(Section("encryption_rules", _dump, _load),),
     free=None,
-    check=None,
-    bytes_used=_bytes_used,
 )

@@ -20,14 +20,8 @@ def _load_options(loading: Loading, *named: tuple[str, Row]) -> None:
         loading.state.of(OptionsByType).set(options.type, options)
 
 
-def _options_bytes(state: State) -> int:
-    return sum(map(sizes.type_options_bytes, state.of(OptionsByType)))
-
-
 TYPE_OPTIONS = Part(
     records=OptionsByType,
     sections=(Section("type_options", _dump_options, _load_options),),
     free=None,
-    check=None,
-    bytes_used=_options_bytes,
 )

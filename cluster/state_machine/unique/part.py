@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator
-
 from quorate.base.values.new_task import DEFAULT_NAMESPACE
 from quorate.cluster.state_machine.parts import (
     Clock,
@@ -22,10 +19,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.unique.records import (
     RecentSubmission,
-    UniqueKey,
     UniqueTasks,
-    unfinished_scope,
-    unique_key,
 )
 
 
@@ -38,23 +32,6 @@ def _dump_submissions(state: State) -> Contents:
 def _load_submissions(loading: Loading, *rows: Row) -> None:
     for key, *rest in rows:
         loading.state.of(UniqueTasks).remember(RecentSubmission(key[1:], *rest))
-
-
-def _check_unique(state: State) -> Iterator[str]:
-    """The index of unfinished unique tasks matches the task table."""
-    expected: defaultdict[UniqueKey, dict[str, dict[str, Task]]] = defaultdict(dict)
-    for task in state.tables.tasks.values():
-        unique = None if task.extras is None else task.extras.unique
-        if unique is not None and not task.status.is_final:
-            by_scope = expected[unique_key(task.spec, unique)]
-            by_scope.setdefault(unfinished_scope(task, unique), {})[task.id] = task
-    if state.of(UniqueTasks).unfinished != expected:
-        yield "the index of unfinished unique tasks does not match the task table"
-    recent: defaultdict[UniqueKey, dict[str | None, RecentSubmission]] = defaultdict(dict)
-    for submission in state.of(UniqueTasks):
-        recent[submission.key][submission.scope] = submission
-    if recent != state.of(UniqueTasks).recent:
-        yield "the list of recent submissions does not match the table"
 
 
 def _next_ms(state: State) -> int | None:
@@ -79,8 +56,6 @@ UNIQUE_TASKS = Part(
     records=UniqueTasks,
     sections=(Section("submissions", _dump_submissions, _load_submissions),),
     free=None,
-    check=_check_unique,
-    bytes_used=lambda state: sizes.KEY_BYTES * len(state.of(UniqueTasks)),
     timers=(Timer(Clock.WALL, _next_ms, _forget_due),),
     task_opened=lambda state, task: state.of(UniqueTasks).opened(task),
     task_ended=lambda state, task: state.of(UniqueTasks).ended(task),

@@ -47,7 +47,5 @@ UPLOADS = Part(
     records=Uploads,
     sections=(Section("uploads", _dump, _load),),
     free=None,
-    check=None,
-    bytes_used=lambda state: sum(map(uploads.memory_bytes, state.of(Uploads))),
     timers=(Timer(Clock.CLUSTER, _next_ms, _expire),),
 )

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator
 from functools import partial
 
 from quorate.base.values.new_task import TaskSpec
@@ -18,7 +16,6 @@ from quorate.cluster.state_machine.parts import (
     batches,
     packed_size,
 )
-from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.part import values_of_past
@@ -50,29 +47,6 @@ def _load_members(loading: Loading, *rows: Row) -> None:
         loading.state.of(Holds).by_member[member] = loading.intern(numbers)
 
 
-def _check(state: State) -> Iterator[str]:
-    """Only unfinished tasks and overruns are members, and only ended tasks' holds lock keys."""
-    by_member, by_number = state.of(Holds).by_member, state.of(Holds).by_number
-    active = [task.number for task in state.all_tasks() if not task.status.is_final]
-    active += [-token for token in state.flow.overruns.by_token]
-    counts = Counter(number for member in active for number in by_member.get(member, ()))
-    if counts != {number: hold.members for number, hold in by_number.items()}:
-        yield "the holds do not match their active members"
-    kept = {
-        (queue.name, key): task_id
-        for queue in state.tables.queues
-        for key, task_id in queue.held_keys.items()
-    }
-    ended = [hold for hold in by_number.values() if hold.has_ended and hold.key is not None]
-    if kept != {(hold.spec.queue, hold.key): hold.task_id for hold in ended}:
-        yield "the held keys do not match the holds"
-
-
-def _bytes_used(state: State) -> int:
-    records = state.of(Holds)
-    return sizes.HOLD_BYTES * len(records.by_number) + sizes.MEMBER_BYTES * len(records.by_member)
-
-
 HOLDS = Part(
     records=Holds,
     sections=(
@@ -80,6 +54,4 @@ HOLDS = Part(
         Section("hold_members", _dump_members, _load_members),
     ),
     free=None,
-    check=_check,
-    bytes_used=_bytes_used,
 )

@@ -306,7 +306,5 @@ KEPT_CHILDREN = Part(
     records=KeptChildren,
     sections=(Section("released", _dump, _load),),
     free=None,
-    check=None,
-    bytes_used=None,
     timers=(Timer(Clock.CLUSTER, _next_ms, _release_next, Urgency.BACKGROUND),),
 )

@@ -6,7 +6,6 @@ rows. The state machine checks each of them again. `operations/deleting.py` has 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
@@ -16,7 +15,6 @@ from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.commands import WithRows
 from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.commands import Command, Noted
-from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import deleting
 from quorate.cluster.state_machine.operations.archived_tasks import Selection
 from quorate.cluster.state_machine.parts import (
@@ -144,21 +142,6 @@ def _load_deferred(loading: Loading, *rows: Row) -> None:
     loading.state.of(Deletions).deferred.update([(number, Deletion(*row)) for number, row in rows])
 
 
-def _check(state: State) -> Iterator[str]:
-    """Only unfinished children have deferred deletions, and the listing knows all children."""
-    tasks = state.tables.listing
-    unfinished = [task.number for task in tasks if task.spec.is_child and not task.status.is_final]
-    if state.of(Deletions).deferred.keys() - unfinished:
-        yield "a task is doomed, but it is no unfinished child"
-    expected: dict[str, list[object]] = {}
-    for task in tasks:
-        if task.spec.is_child:
-            expected.setdefault((task.extras or NO_EXTRAS).parent or "", []).append(task)
-    failed = {task.number: task for task in tasks if task.spec.is_child and task.status is FAILED}
-    if (tasks.children, tasks.failed_children) != (expected, failed):
-        yield "the listing has the wrong children"
-
-
 ORPHANS = Part(
     records=Deletions,
     sections=(
@@ -166,8 +149,6 @@ ORPHANS = Part(
         Section("doomed", _dump_deferred, _load_deferred),
     ),
     free=None,
-    check=_check,
-    bytes_used=None,
     timers=(
         Timer(
             Clock.CLUSTER,

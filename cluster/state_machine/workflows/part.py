@@ -30,7 +30,7 @@ from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
-from quorate.cluster.state_machine.workflows import endings, invariants
+from quorate.cluster.state_machine.workflows import endings
 from quorate.cluster.state_machine.workflows.records import Cancellation, Ending, Workflows
 from quorate.cluster.state_machine.workflows.steps import steps
 
@@ -174,9 +174,7 @@ WORKFLOWS = Part(
         Section("revivals", _dump_revivals, _load_revivals),
     ),
     free=_free,
-    check=invariants.check,
     # The steps themselves count with their tasks.
-    bytes_used=lambda state: sum(map(sizes.shared_bytes, state.of(Workflows).shared.values())),
     timers=(
         Timer(Clock.WALL, endings.next_sleep_ms, endings.end_sleep),
         Timer(Clock.CLUSTER, endings.next_follow_up_ms, endings.follow_up, Urgency.BACKGROUND),

@@ -10,13 +10,13 @@ from quorate.base.values.events import Event
 from quorate.base.values.new_task import NewTask, Policy
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Tick
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import Applied, StateMachine
 from quorate.cluster.state_machine.model import Lease
 from quorate.cluster.state_machine.read_only.searches.queries import GetTask, TaskView
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Offer, Register
 from quorate.cluster.state_machine.scheduling.queries import GetWorker, WorkerLeases, WorkerView
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Submit
+from tests.cluster.state_machine.invariants import check
 
 
 class Driver:

@@ -7,7 +7,6 @@ from copy import deepcopy
 
 from quorate.cluster.state_machine import packing
 from quorate.cluster.state_machine.idempotency.records import Keys
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.records.tasks import steps_of
 from quorate.cluster.state_machine.schedules.records import Schedules
@@ -15,6 +14,7 @@ from quorate.cluster.state_machine.snapshot.reader import Loader
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.records import Workflows
+from tests.cluster.state_machine.invariants import check
 
 NUMBERS = (
     "now", "lease_ms", "heartbeat_ms",

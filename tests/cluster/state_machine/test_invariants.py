@@ -6,7 +6,6 @@ import pytest
 
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.event_history import START
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus, by_sort_key, sort_key_of
 from quorate.cluster.state_machine.records.ready.partitions import partition_key
 from quorate.cluster.state_machine.records.ready.sub_queues import QueuePartition, SubQueue
@@ -16,6 +15,7 @@ from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.sorted_records import Ordered
+from tests.cluster.state_machine.invariants import check
 
 
 @pytest.fixture

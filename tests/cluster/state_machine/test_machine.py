@@ -3,10 +3,10 @@
 from quorate.base.values.new_task import NewTask
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import TERMS_MAX, StateMachine
-from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Report, Submit
+from tests.cluster.state_machine.invariants import memory
 
 TASK = NewTask.of("a", "t", b"", "json")
 
@@ -30,7 +30,7 @@ def test_it_knows_how_much_it_holds_and_may_hold(driver):
     driver.submit("a")
 
     assert (before, driver.machine.memory_bytes_max) == (None, 10_000_000)
-    assert driver.machine.bytes_used == quota.bytes_used(driver.machine.state)
+    assert driver.machine.bytes_used == memory.bytes_used(driver.machine.state)
 
 
 def test_clocks_never_go_backward():

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.new_cluster import LEAP, leap
 from quorate.cluster.state_machine.read_only.event_queries import (
     EventsAfter,
@@ -11,6 +10,7 @@ from quorate.cluster.state_machine.read_only.event_queries import (
     GetEventSpan,
 )
 from tests.cluster.state_machine.conftest import Driver
+from tests.cluster.state_machine.invariants import check
 
 NOW_MS = 1_800_000_000_000
 

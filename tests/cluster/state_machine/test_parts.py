@@ -6,7 +6,6 @@ import pytest
 
 from quorate.cluster.state_machine import machine
 from quorate.cluster.state_machine.all_parts import PARTS
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.new_cluster import leap
 from quorate.cluster.state_machine.parts import Clock, Part, Parts, Section, Timer, batches
@@ -15,7 +14,6 @@ from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 
 KEPT_MS = 1_000
-ENDED_BYTES = 100
 
 
 class Ended:
@@ -27,7 +25,6 @@ class Ended:
 
 def task_ended(state, task):
     state.of(Ended).until_ms[task.id] = state.now.wall_ms + KEPT_MS
-    state.bytes_used += ENDED_BYTES
 
 
 def next_ms(state):
@@ -39,7 +36,6 @@ def run_due(state):
     if not until_ms or next_ms(state) > state.now.wall_ms:
         return False
     del until_ms[next(iter(until_ms))]
-    state.bytes_used -= ENDED_BYTES
     return True
 
 
@@ -51,18 +47,10 @@ def load(loading, *rows):
     loading.state.of(Ended).until_ms.update(rows)
 
 
-def check_order(state):
-    times = list(state.of(Ended).until_ms.values())
-    if times != sorted(times):
-        yield "the ended tasks are not in order"
-
-
 ENDED = Part(
     records=Ended,
     sections=(Section("ended", dump, load),),
     free=None,
-    check=check_order,
-    bytes_used=lambda state: ENDED_BYTES * len(state.of(Ended).until_ms),
     timers=(Timer(Clock.WALL, next_ms, run_due),),
     task_ended=task_ended,
     new_cluster=lambda state: state.of(Ended).until_ms.clear(),
@@ -91,16 +79,6 @@ def test_the_timer_of_a_new_part_runs_at_its_deadline(driver):
     assert driver.machine.state.of(Ended).until_ms == {}
 
 
-def test_the_invariants_and_the_memory_of_a_new_part_are_checked(driver):
-    driver.machine.state.of(Ended).until_ms["b"] = 0
-    used = driver.machine.bytes_used
-
-    assert check(driver.machine) == [
-        f"bytes_used is {used}, expected {used + ENDED_BYTES}",
-        "the ended tasks are not in order",
-    ]
-
-
 def test_a_new_part_is_freed(driver):
     state = driver.machine.state
 
@@ -115,9 +93,9 @@ def test_a_new_part_learns_of_a_new_cluster(driver):
     assert driver.machine.state.of(Ended).until_ms == {}
 
 
-@pytest.mark.parametrize("left_out", ["records", "sections", "free", "check", "bytes_used"])
+@pytest.mark.parametrize("left_out", ["records", "sections", "free"])
 def test_a_part_that_leaves_out_a_decision_cannot_be_declared(left_out):
-    given = {"records": None, "sections": (), "free": None, "check": None, "bytes_used": None}
+    given = {"records": None, "sections": (), "free": None}
     del given[left_out]
 
     with pytest.raises(TypeError, match=left_out):

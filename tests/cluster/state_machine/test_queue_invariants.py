@@ -5,13 +5,13 @@ import pytest
 from quorate.base.values.new_task import Idempotency
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.idempotency import records as idempotency
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.operations import records as operations
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.scheduling import paused_queues
 from quorate.cluster.state_machine.scheduling.commands import PauseQueue
+from tests.cluster.state_machine.invariants import check
 
 
 def keys(state):

@@ -25,7 +25,6 @@ from quorate.cluster.state_machine.commands import (
     Tick,
     Ticked,
 )
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.refused_types import AcceptType, RefuseType
@@ -57,6 +56,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submit,
 )
 from quorate.cluster.state_machine.tasks.queries import GetCounts, GetTimeline
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.questions import (
     ACTIONS,
     ANYTHING,

@@ -15,7 +15,6 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from quorate.base.values.new_task import Backoff, NewTask, Policy
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import DELIVERIES_KILLED_MAX, Lease, TaskStatus
 from quorate.cluster.state_machine.read_only.searches.queries import GetTask
@@ -35,6 +34,7 @@ from quorate.worker.outcomes import Completed, Failed
 from quorate.worker.session.actions import Ask, Joined, MoveOn, Start, Stop
 from quorate.worker.session.description import Description
 from quorate.worker.session.session import Session
+from tests.cluster.state_machine.invariants import check
 
 LEASE_MS, HEARTBEAT_MS = 3_000, 1_000
 SLOTS = 2

@@ -14,13 +14,13 @@ from quorate.base.values.step_values import OPEN, StepKind, StepView
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Command, RaiseVersion, Refused, Tick
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.resubmitting import exporting
 from quorate.cluster.state_machine.resubmitting.commands import Resubmit
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.queries import GetSteps
+from tests.cluster.state_machine.invariants import check
 
 WAITS_UNTIL_WHOLE = "a workflow from a backup is retried only once it is whole"
 GOES_ON_AS_IT_WAS = "a workflow from a backup goes on as it was"

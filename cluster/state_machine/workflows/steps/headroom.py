@@ -138,6 +138,4 @@ DEBTS = Part(
     records=Debts,
     sections=(Section("debts", lambda state: batches(_rows(state.of(Debts))), _load),),
     free=None,
-    check=None,
-    bytes_used=None,
 )

@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.archiving.part import SetArchive
 from quorate.cluster.state_machine.bodies import Bodies, BodiesMissing
 from quorate.cluster.state_machine.commands import NotLookedUp, RaiseVersion, Refusal, Tick
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, RetryDead
@@ -53,6 +52,7 @@ from tests.cluster.state_machine.archive.archiving import TINY, Archiving, plann
 from tests.cluster.state_machine.archive.test_equivalence import listed, pages
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import load, msgpacked
+from tests.cluster.state_machine.invariants import check
 
 
 @pytest.fixture

@@ -9,7 +9,6 @@ from quorate.cluster.state_machine.debounce.part import DEBOUNCE_KEYS, GetMerged
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue, RetryDead
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
@@ -20,6 +19,7 @@ from quorate.cluster.state_machine.uploads.changes import AddChunk
 from quorate.cluster.state_machine.uploads.records import Uploads
 from tests.cluster.state_machine.archive.archiving import TINY, Archiving
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.reference_debounce import HOUR_MS, KEY, edit
 from tests.cluster.state_machine.workflows.conftest import LargeDriver
 

@@ -10,13 +10,13 @@ from quorate.cluster.bodies.live_list import LiveList
 from quorate.cluster.state_machine import new_cluster
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.output.commands import Emit, KeepLogs
 from quorate.cluster.state_machine.records.disk_use import capacity_of
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail, Report, Retry, Submit
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from quorate.cluster.state_machine.workflows.records import Workflows
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved
 from tests.cluster.state_machine.workload import workflow_entries
 

@@ -10,11 +10,11 @@ from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.records.settings import Rate
-from quorate.cluster.state_machine.scheduling import invariants
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.flow_control.test_random_histories import STEPS, History
+from tests.cluster.state_machine.invariants import waiting_tasks
 
 HOSTS = tuple(f"host{number}" for number in range(10))
 SEEDS = [
@@ -76,7 +76,7 @@ def test_a_lane_that_its_tenant_s_bundle_lacks_is_found(driver):
 
     waiters(driver.machine)[0].by_tenant["acme"].size -= 1
 
-    assert any("in the wrong place" in each for each in invariants.check(driver.machine.state))
+    assert any("in the wrong place" in each for each in waiting_tasks.check(driver.machine.state))
 
 
 def test_a_snapshot_of_version_4_keeps_a_bundle_that_has_become_small():
@@ -216,7 +216,7 @@ def test_a_planted_fault_is_found(driver, sentence, fault):
 
     fault(*waiters(driver.machine))
 
-    assert any(sentence in each for each in invariants.check(driver.machine.state))
+    assert any(sentence in each for each in waiting_tasks.check(driver.machine.state))
 
 
 @pytest.mark.parametrize("tenant", [None, "acme"])

@@ -7,13 +7,13 @@ import pytest
 
 from quorate.base.values.new_task import Unique, UniqueAmong
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.settings import QueueSettings, Rate
 from quorate.cluster.state_machine.unique.records import UniqueTasks
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.invariants import CHECKS, check
 
 API = (("api", 1),)
 
@@ -131,7 +131,7 @@ def test_a_planted_fault_is_found(state, sentence):
     FAULTS[sentence](state)
 
     found = []
-    for rule in filter(None, [part.check for part in state.parts]):
+    for rule in CHECKS:
         with suppress(KeyError, AssertionError):  # Some faults make other checks impossible.
             found.extend(rule(state))
     assert any(sentence in each for each in found), found

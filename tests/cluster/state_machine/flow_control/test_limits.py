@@ -17,13 +17,13 @@ from quorate.cluster.state_machine.flow_control.queries import (
     GetLimit,
     ListLimits,
 )
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.settings import LimitSettings, QueueSettings, Rate
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, Submit
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 
 API = (("api", 1),)
 

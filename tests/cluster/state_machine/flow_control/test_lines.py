@@ -4,13 +4,14 @@ import random
 
 import pytest
 
-from quorate.cluster.state_machine.flow_control import invariants, lines
+from quorate.cluster.state_machine.flow_control import lines
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import scheduler
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.flow_control.test_bundles import SEEDS, CrowdedHistory
 from tests.cluster.state_machine.flow_control.test_random_histories import QUEUES, STEPS
+from tests.cluster.state_machine.invariants import flow_control
 
 API = (("api", 1),)
 DEMANDS = (API, API, API, API, (), (("api", 2),), (("db", 1),), (*API, ("db", 1)))
@@ -87,7 +88,7 @@ def test_a_waiter_in_the_wrong_place_is_found(driver):
 
     state.flow.by_key["api"].limiter(None).sorted_lines[None].first.line_key += 1
 
-    assert any("its line does not match" in each for each in invariants.check(state))
+    assert any("its line does not match" in each for each in flow_control.check(state))
 
 
 def test_a_task_that_arrives_as_a_rate_recovers_does_not_pass_the_line(driver):

@@ -7,11 +7,11 @@ from quorate.base.values.new_task import Backoff
 from quorate.cluster.state_machine.commands import Noted, SetCalendar, Tick
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.scheduling.commands import Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 
 API = (("api", 1),)
 

@@ -9,7 +9,6 @@ from quorate.cluster.state_machine.archiving.awaited import EndAwaited
 from quorate.cluster.state_machine.archiving.removals import PlanRemovals
 from quorate.cluster.state_machine.commands import Noted, Refusal, Signed
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import Deadline
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance, EndMaintenance
 from quorate.cluster.state_machine.maintenance.part import GetMaintenance
@@ -24,6 +23,7 @@ from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildre
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.schedules.schedules import MINUTE_MS, Planner
 from tests.cluster.state_machine.workflows.conftest import (
     LEASE_MS,

@@ -7,7 +7,6 @@ from hypothesis import strategies as st
 from quorate.base.values.constants import LOGS_BYTES_MAX, OUTPUT_BYTES_MAX, VALUE_BYTES
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.output.commands import Appended, Emit, KeepLogs
 from quorate.cluster.state_machine.output.queries import GetLogs, GetOutput, OutputCursor
 from quorate.cluster.state_machine.records.streams import Stream, size_of
@@ -15,6 +14,7 @@ from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.tasks.commands import Cancel, Release, Retry
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.invariants import check
 
 BOTH = pytest.mark.parametrize("append", [Emit, KeepLogs])
 THIRD = bytes(OUTPUT_BYTES_MAX // 3)

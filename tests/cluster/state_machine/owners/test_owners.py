@@ -9,7 +9,6 @@ from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetLimit, SetQueue
 from quorate.cluster.state_machine.flow_control.queries import GetLimit
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.owners.disowning import Disown, Disowned, Kind
 from quorate.cluster.state_machine.owners.records import OWNERS_MAX
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS, LimitSettings, QueueSettings
@@ -20,6 +19,7 @@ from quorate.cluster.state_machine.scope import AllQueues, UsesQueue, UsesRecord
 from quorate.cluster.state_machine.snapshot.writer import dump
 from tests.cluster.state_machine.copying import copy_of, load
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.schedules.schedules import definition
 from tests.workloads.owners.clients import draw_change
 from tests.workloads.owners.invariants import OwnerPromises

@@ -2,9 +2,9 @@
 
 import pytest
 
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.schedules.records import Schedules
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.schedules.schedules import Planner
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.scheduling.commands import Drain, Offer
+from tests.cluster.state_machine.invariants import check
 
 ASYNC = {"async_types": ("z", "t")}
 

@@ -7,7 +7,6 @@ import pytest
 from quorate.base.values.new_task import Backoff, Batching, NewTask, TypeOptions
 from quorate.base.values.rule_versions import FINAL_BATCHES_FROM
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling.commands import Leave, Offer, SetTypeOptions
 from quorate.cluster.state_machine.scheduling.queries import GetTypeOptions
@@ -21,6 +20,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 )
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 from tests.steps import counting_steps
 
 

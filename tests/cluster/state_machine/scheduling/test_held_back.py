@@ -8,7 +8,6 @@ import pytest
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.holding_back.records import Standings
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
     Leave,
@@ -21,6 +20,7 @@ from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Complete, Fail
 from quorate.cluster.state_machine.workflows.commands import Suspend
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.read_only.problems.sites import HANGS, Site
 
 DOWN = {"error": "down"}

@@ -4,10 +4,10 @@ import pytest
 
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import Tick
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 
 BOTH = ("exports", "mail")
 

@@ -15,7 +15,6 @@ from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion
 from quorate.cluster.state_machine.flow_control import lines, saver_search
 from quorate.cluster.state_machine.holding_back import streaks
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.records.ready import bundles
 from quorate.cluster.state_machine.scheduling import batches, scheduler
 from quorate.cluster.state_machine.snapshot.writer import dump
@@ -28,6 +27,7 @@ from tests.cluster.state_machine.flow_control.busy_entries import (
     Work,
 )
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.scheduling.judging import Judge
 
 SEED = int(os.environ.get("QUORATE_TEST_SEED", "0"))

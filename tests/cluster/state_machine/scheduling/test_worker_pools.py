@@ -7,11 +7,12 @@ import pytest
 from quorate.base.values.new_task import NewTask
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.scheduling import invariants, scheduler
+from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Leave
 from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import waiting_tasks
 
 QUEUES = ("default", "other")
 SEEDS = [
@@ -109,7 +110,7 @@ def test_a_planted_fault_is_found(driver, sentence, fault):
 
     fault(*partition.pools.values())
 
-    assert any(sentence in each for each in invariants.check(driver.machine.state))
+    assert any(sentence in each for each in waiting_tasks.check(driver.machine.state))
 
 
 @pytest.mark.parametrize("version", [3, 4, NEWEST_VERSION])

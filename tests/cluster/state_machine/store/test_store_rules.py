@@ -4,7 +4,6 @@ import pytest
 
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Refusal, SetCalendar
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm
 from quorate.cluster.state_machine.store.commands import ClearBucket, DeleteKey, PutKey
@@ -14,6 +13,7 @@ from quorate.cluster.state_machine.tasks.commands import Cancel
 from tests.cluster.state_machine.conftest import Driver
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.disk.test_disk_quota import KB, DiskDriver
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.test_new_cluster import restored
 
 

@@ -7,7 +7,6 @@ import pytest
 from quorate.base.values.new_task import NewTask, Policy
 from quorate.base.values.rule_versions import NEWEST_VERSION, UNDELETED_WORKFLOWS_FROM
 from quorate.cluster.state_machine.commands import NotLookedUp
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.read_only.searches.queries import ListTasks
@@ -26,6 +25,7 @@ from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.cluster.state_machine.archive.archiving import Archiving, with_rows
 from tests.cluster.state_machine.copying import copy_of, load, msgpacked
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
+from tests.cluster.state_machine.invariants import check
 
 LEASE_MS = 3_600_000
 ALL = ("*",)

@@ -16,9 +16,10 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submit,
     Wake,
 )
-from quorate.cluster.state_machine.workflows.orphans import ORPHANS, DeleteOrphans, PlanOrphans
+from quorate.cluster.state_machine.workflows.orphans import DeleteOrphans, PlanOrphans
 from quorate.cluster.state_machine.workflows.records import Deletion, Deletions
 from tests.cluster.state_machine.archive.archiving import TINY, planned
+from tests.cluster.state_machine.invariants.steps import check_children
 from tests.cluster.state_machine.workflows.conftest import (
     DAY_MS,
     Leader,
@@ -281,7 +282,7 @@ def test_the_invariants_notice_a_wrong_child(driver):
     state.of(Deletions).deferred[0] = Deletion(("*",), None, None)
     state.tables.listing.children.clear()
 
-    assert len(list(ORPHANS.check(state))) == 2
+    assert len(list(check_children(state))) == 2
 
 
 def test_a_replaced_state_frees_its_children(driver):

@@ -2,10 +2,10 @@
 
 import pytest
 
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, Retry, Submit
 from quorate.cluster.state_machine.workflows.records import Holds
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.workflows.conftest import (
     LEASE_MS,
     WorkflowDriver,

@@ -2,9 +2,9 @@
 
 import pytest
 
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.workflows.records import Workflows
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, sleep
 
 DAMAGES = {

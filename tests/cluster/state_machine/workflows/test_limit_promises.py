@@ -15,13 +15,13 @@ import pytest
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.erasing.erasures import EraseTenant
 from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, ResumeLimit, SetLimit
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.records.settings import LimitSettings, Rate
 from quorate.cluster.state_machine.snapshot.writer import dump
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from tests.cluster.state_machine.archive.archiving import Archiving
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.uploads.test_uploads import read, upload
 from tests.cluster.state_machine.workflows.conftest import LargeDriver
 from tests.cluster.state_machine.workflows.functions import begun, raised

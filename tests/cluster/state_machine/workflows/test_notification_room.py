@@ -5,7 +5,6 @@ import pytest
 from quorate.base.values.new_task import Notify
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.memory.notification_space import Notifying
 from quorate.cluster.state_machine.model import TaskStatus
@@ -13,6 +12,7 @@ from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.read_only.wanted_slots import CountWantedSlots
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, Offer
 from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new
 
 HOOK = Notify("hook")

@@ -14,11 +14,11 @@ import pytest
 
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Refused
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.scheduling.commands import Leave
 from quorate.cluster.state_machine.tasks.commands import Cancel, Complete, DeleteTask, Fail, Retry
 from quorate.cluster.state_machine.tasks.queries import GetCounts
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep, Restart, Suspend
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.workflows.conftest import LargeDriver, failed, new, saved, sleep
 from tests.cluster.state_machine.workflows.reference import ENDED, Reference, Step, Task
 from tests.seeds import SEED

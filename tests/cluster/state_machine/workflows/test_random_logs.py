@@ -6,12 +6,12 @@ import pytest
 
 from quorate.cluster import codec
 from quorate.cluster.state_machine import timers
-from quorate.cluster.state_machine.invariants import check
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.read_only.searches.queries import GetTask
 from quorate.cluster.state_machine.workflows.queries import GetSteps
 from tests.cluster.rendering import rendered
 from tests.cluster.state_machine.copying import copy_of
+from tests.cluster.state_machine.invariants import check
 from tests.cluster.state_machine.replaying import outcome
 from tests.cluster.state_machine.workload import workflow_entries
 from tests.seeds import SEED

@@ -1,4 +1,4 @@
-"""The invariants of schedules, each checked by a full scan. For tests only."""
+"""The invariants of schedules, each checked by a full scan."""
 
 from __future__ import annotations
 

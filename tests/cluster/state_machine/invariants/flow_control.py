@@ -1,4 +1,4 @@
-"""The invariants of flow control, each checked by a full scan. For tests only."""
+"""The invariants of flow control, each checked by a full scan."""
 
 from __future__ import annotations
 
@@ -163,3 +163,15 @@ def _check_tenants(state: State) -> Iterator[str]:
                 yield f"queue {queue.name}: tasks have tenants, but queue.tenants is None"
         elif {name: turn.lists for name, turn in queue.tenants.by_name.items()} != lists:
             yield f"queue {queue.name}: its tenants do not match the waiting tasks"
+
+
+def check_pauses(state: State) -> Iterator[str]:
+    """Limits, limiters and the list of timers agree on the pauses."""
+    limits = state.flow.by_key.values()
+    listed = sorted(pause for limit in limits for pause in limit.pauses.values())
+    if listed != list(state.flow.pauses):
+        yield "the timers of pauses do not match the pauses of limits"
+    for limit in limits:
+        for tenant, limiter in limit.limiters.items():
+            if limiter.paused_until_ms != limit.paused_until_ms(tenant):
+                yield f"limiter {limiter.key} has the wrong end of a pause"

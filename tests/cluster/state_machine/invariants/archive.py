@@ -1,4 +1,4 @@
-"""Checks the archive's counters and indexes against a full scan of its blocks. For tests only."""
+"""Checks the archive's counters and indexes against a full scan of its blocks."""
 
 from __future__ import annotations
 

@@ -1,14 +1,15 @@
-"""The invariants of steps, each checked by a full scan. For tests only."""
+"""The invariants of steps, each checked by a full scan."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from operator import attrgetter
 
 from quorate.base.values.new_task import NO_EXTRAS
 from quorate.base.values.step_values import OPEN
 from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.model import BLOCKED
+from quorate.cluster.state_machine.model import BLOCKED, FAILED
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
@@ -17,6 +18,8 @@ from quorate.cluster.state_machine.tasks import cancellation
 from quorate.cluster.state_machine.workflows.records import (
     CANCELS,
     REPORTS,
+    Deletions,
+    Holds,
     KeptChildren,
     Workflows,
 )
@@ -123,3 +126,36 @@ def _orphans(state: State) -> Iterator[str]:
         step = steps and steps.by_name.get((task.extras or NO_EXTRAS).step or "")
         if not step or step.task_id != task.id or step.status is not OPEN:
             yield f"child {task.id} is {task.status}, but no parent waits for it"
+
+
+def check_holds(state: State) -> Iterator[str]:
+    """Only unfinished tasks and overruns are members, and only ended tasks' holds lock keys."""
+    by_member, by_number = state.of(Holds).by_member, state.of(Holds).by_number
+    active = [task.number for task in state.all_tasks() if not task.status.is_final]
+    active += [-token for token in state.flow.overruns.by_token]
+    counts = Counter(number for member in active for number in by_member.get(member, ()))
+    if counts != {number: hold.members for number, hold in by_number.items()}:
+        yield "the holds do not match their active members"
+    kept = {
+        (queue.name, key): task_id
+        for queue in state.tables.queues
+        for key, task_id in queue.held_keys.items()
+    }
+    ended = [hold for hold in by_number.values() if hold.has_ended and hold.key is not None]
+    if kept != {(hold.spec.queue, hold.key): hold.task_id for hold in ended}:
+        yield "the held keys do not match the holds"
+
+
+def check_children(state: State) -> Iterator[str]:
+    """Only unfinished children have deferred deletions, and the listing knows all children."""
+    tasks = state.tables.listing
+    unfinished = [task.number for task in tasks if task.spec.is_child and not task.status.is_final]
+    if state.of(Deletions).deferred.keys() - unfinished:
+        yield "a task is doomed, but it is no unfinished child"
+    expected: dict[str, list[object]] = {}
+    for task in tasks:
+        if task.spec.is_child:
+            expected.setdefault((task.extras or NO_EXTRAS).parent or "", []).append(task)
+    failed = {task.number: task for task in tasks if task.spec.is_child and task.status is FAILED}
+    if (tasks.children, tasks.failed_children) != (expected, failed):
+        yield "the listing has the wrong children"

@@ -1,13 +1,14 @@
-"""The invariants of tasks, each checked by a full scan. For tests only."""
+"""The invariants of tasks, each checked by a full scan."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
 
+from quorate.base.values.constants import LOGS_BYTES_MAX, OUTPUT_BYTES_MAX
 from quorate.cluster.state_machine import event_history
 from quorate.cluster.state_machine.archive.records import Archive
-from quorate.cluster.state_machine.memory import quota
+from quorate.cluster.state_machine.memory.notification_space import Notifying, running_count
 from quorate.cluster.state_machine.model import (
     DELIVERIES_KILLED_MAX,
     TaskStatus,
@@ -19,6 +20,7 @@ from quorate.cluster.state_machine.records.task_index import PAGE_BITS, Page
 from quorate.cluster.state_machine.records.tasks import TaskRun, is_dead_letter
 from quorate.cluster.state_machine.state import State, by_timeout
 from quorate.cluster.state_machine.tasks import outcomes, transitions
+from tests.cluster.state_machine.invariants import memory
 
 
 def check(state: State) -> Iterator[str]:
@@ -55,7 +57,7 @@ def _counters(state: State) -> Iterator[str]:
 
 def _memory(state: State) -> Iterator[str]:
     """The memory and reference counts are correct, and tasks of equal specs share one record."""
-    ended = quota.bytes_ended(state)
+    ended = memory.bytes_ended(state)
     if state.bytes_ended != ended:
         yield f"bytes_ended is {state.bytes_ended}, expected {ended}"
     specs = Counter(task.spec.plain for task in state.all_tasks())
@@ -205,3 +207,22 @@ def _page(page: Page) -> Iterator[str]:
         or page.types != Counter(task.spec.type for task in page.tasks)
     ):
         yield f"page {page.number} of the listing has wrong counts"
+
+
+def check_notifying(state: State) -> Iterator[str]:
+    counted, found = state.of(Notifying).running, running_count(state)
+    if counted != found:
+        yield f"{counted} tasks with notify are counted as running, {found} found"
+
+
+def check_output(state: State) -> Iterator[str]:
+    for task in state.all_tasks():
+        run = task.run or TaskRun()
+        for name, stream, size_max in (
+            ("output", run.output, OUTPUT_BYTES_MAX),
+            ("logs", run.logs, LOGS_BYTES_MAX),
+        ):
+            if stream is not None and stream.size > size_max:
+                yield f"task {task.id} has {stream.size} bytes of {name}, the limit is {size_max}"
+            if stream is not None and stream.lease_token > (run.lease_token or 0):
+                yield f"task {task.id} has {name} of lease {stream.lease_token}, which it never had"

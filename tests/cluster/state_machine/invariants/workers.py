@@ -1,4 +1,4 @@
-"""The invariants of workers and their leases, each checked by a full scan. For tests only."""
+"""The invariants of workers and their leases, each checked by a full scan."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from collections.abc import Iterator
 
 from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.rule_versions import HALVING_FROM, PREFETCH_FROM
+from quorate.cluster.state_machine.holding_back.part import all_streaks
+from quorate.cluster.state_machine.holding_back.records import Standings
 from quorate.cluster.state_machine.model import TaskStatus, WorkerStatus
 from quorate.cluster.state_machine.records.tables import by_number
 from quorate.cluster.state_machine.records.tasks import Task, batch_of
@@ -164,3 +166,17 @@ def _check_sessions(state: State) -> Iterator[str]:
         yield (
             f"{len(state.lost)} lost workers are listed; the limit is {workers.LOST_REMEMBERED_MAX}"
         )
+
+
+def check_held_back(state: State) -> Iterator[str]:
+    active = state.groups.of_worker
+    for work, standing in state.of(Standings).by_work.items():
+        is_held = any(streak.held_ms is not None for streak in standing.streaks.values())
+        if is_held and not standing.witnesses:
+            yield f"a worker is held back from {work} without a witness"
+        if not all(number in active for number in (*standing.streaks, *standing.witnesses)):
+            yield f"the standing of {work} has a worker that is not active"
+    timed = [(each.worker, each.work) for each in all_streaks(state) if each.probe_ms is not None]
+    barred = [(number, work) for number, group in active.items() for work in group.barred]
+    if sorted(timed) != sorted(barred):
+        yield "the worker groups do not match the workers that are held back"

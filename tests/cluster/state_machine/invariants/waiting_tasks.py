@@ -1,4 +1,4 @@
-"""The invariants of waiting tasks and worker groups, checked by a full scan. For tests only."""
+"""The invariants of waiting tasks and worker groups, checked by a full scan."""
 
 from __future__ import annotations
 

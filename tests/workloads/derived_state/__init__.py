@@ -1,0 +1,1 @@
+"""The state machine's own invariants, checked on every simulated node."""

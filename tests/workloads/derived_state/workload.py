@@ -1,0 +1,16 @@
+"""Compares each node's counters and indexes with a full scan of its state."""
+
+from quorate.chaos.simulation.workload import Watcher, Workload
+from tests.cluster.state_machine import invariants
+
+
+class DerivedState(Watcher):
+    def __init__(self, cluster):
+        self._judge = cluster.judge
+
+    def check_state(self, node_name, machine):
+        for sentence in invariants.check(machine):
+            self._judge.broken("the state machine's invariants", f"{node_name}: {sentence}")
+
+
+WORKLOAD = Workload(profiles={}, watchers=(DerivedState,))
