@@ -47,4 +47,4 @@ def plain() -> str:
 
 @task("agent.process", process=True)
 def in_process() -> str:
-    return plain()
+    return plain.function()

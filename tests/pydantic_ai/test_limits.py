@@ -43,7 +43,9 @@ async def test_a_hundred_agents_of_three_tenants_exceed_no_limit(
 ):
     trail, wanted = str(tmp_path / "trail"), len(TENANTS) * agents.CALLS
     monkeypatch.setenv("AGENTS_JOURNAL", trail)
-    cluster = await start_cluster(nodes=3, workers=4, lease_seconds=5, modules=(agents.__name__,))
+    cluster = await start_cluster(
+        nodes=3, workers=4, slots=4, lease_seconds=5, modules=(agents.__name__,)
+    )
     async with Client(cluster.urls) as client, asyncio.timeout(300):
         period = {"seconds": PERIOD_SECONDS}
         await client.set_limit("customer", rate={"count": PER_TENANT} | period, per="tenant")
