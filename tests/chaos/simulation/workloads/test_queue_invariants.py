@@ -38,6 +38,8 @@ from quorate.cluster.state_machine.tasks.commands import (
     Submitted,
     SubmittedTask,
 )
+from tests.workloads.idempotency.invariants import DuplicatePromises
+from tests.workloads.queues.invariants import QueuePromises
 
 WORKER = "worker"
 
@@ -50,6 +52,11 @@ class Log:
         self.promises = LoadedInvariants(self.machine)
         self.index = 0
         self.entry(RaiseVersion(NEWEST_VERSION))
+
+    def invariant(self, kind: type[Any]) -> Any:
+        """The invariant of this *kind*, for a test that changes what it remembers."""
+        loaded = (*self.promises._first, *self.promises._last)
+        return next(each for each in loaded if isinstance(each, kind))
 
     def entry(self, *commands: Any, told: dict[str, Any] | None = None, **event: Any) -> list[str]:
         """Apply *commands*, but replace the first reply by *told* and add *event*."""
@@ -128,7 +135,7 @@ def test_an_action_that_leaves_something_is_seen(log: Log, action: OperationKind
     log.entry(*a_worker(), submit("a"), submit("b"))
     log.entry(Complete("a", 1, b""))
     # Pretend that the bulk action missed this task.
-    log.promises._tasks["b"].status = TaskStatus.PENDING
+    log.invariant(QueuePromises)._tasks["b"].status = TaskStatus.PENDING
 
     assert log.entry(ActOnTasks("o", action, TaskFilter(status=TaskStatus.PENDING))) == [
         "a bulk operation covers every task it selects"
@@ -175,7 +182,7 @@ def test_a_second_task_of_one_key_is_seen(log: Log, told: SubmittedTask) -> None
 
 def test_a_key_that_stood_for_another_body_is_seen(log: Log) -> None:
     log.entry(submit("a", Idempotency("key", b"body")))
-    found = log.promises._duplicates._submitted(
+    found = log.invariant(DuplicatePromises)._submitted(
         submit("b", Idempotency("key", b"another")),
         Submitted((SubmittedTask("a", TaskStatus.PENDING, is_duplicate=True),)),
     )
@@ -191,7 +198,9 @@ def test_a_conflict_without_a_cause_is_seen(log: Log) -> None:
         index=3, term=1, cluster_time_ms=30, wall_time_ms=1_000_030,
     ).replies[0]  # fmt: skip
 
-    found = log.promises._duplicates._submitted(submit("c", Idempotency("other", b"body")), refused)
+    found = log.invariant(DuplicatePromises)._submitted(
+        submit("c", Idempotency("other", b"body")), refused
+    )
 
     assert [rule for rule, _ in found] == ["one key, one task"]
 
@@ -206,7 +215,7 @@ def test_a_removal_that_nobody_asked_for_is_seen(log: Log) -> None:
 
 def test_a_deletion_by_id_may_take_any_task_that_does_not_run(log: Log) -> None:
     log.entry(submit("a"), submit("b"))
-    log.promises._tasks["b"].status = TaskStatus.PROCESSING
+    log.invariant(QueuePromises)._tasks["b"].status = TaskStatus.PROCESSING
 
     assert log.entry(DeleteTask("a")) == []
     assert log.entry(DeleteTask("b")) == ["only selected or expired tasks are removed"]
@@ -224,7 +233,7 @@ def test_an_operation_that_leaves_something_is_seen(log: Log) -> None:
     log.entry(*a_worker(), submit("a"), submit("b"))
     log.entry(Complete("a", 1, b""))
     # As if the task was still waiting and the purge had missed it.
-    log.promises._tasks["b"].status = TaskStatus.PENDING
+    log.invariant(QueuePromises)._tasks["b"].status = TaskStatus.PENDING
 
     assert log.entry(PurgeQueue("purge", "default")) == [
         "a bulk operation covers every task it selects"
