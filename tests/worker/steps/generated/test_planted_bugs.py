@@ -243,12 +243,17 @@ def test_the_bank_notices_a_resume_that_renews_the_keys(monkeypatch):
 
 
 def test_the_bank_notices_a_failure_that_hides_a_cancel(monkeypatch):
+    """Only a later resume delivers the cancel, and it discards the failed charge first.
+
+    If the customer then wants the work after all, the clerk finds no charge to go back to, and the
+    refunded charge runs again with its old key. Few programs get that far.
+    """
     plant(monkeypatch, step_retries, "cancel_failures", lambda *_given, **_options: False)
-    settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged after a cancel")
+    settings = Settings(seed=SEED, workflows=1_000, at_once=3, until="not charged")
 
     report = run_trials(settings, kind=BillingTrials)
 
-    assert "charged after a cancel" in report.violations, report.text()
+    assert "not charged" in report.violations, report.text()
 
 
 def pass_all(real, task, past=()):
