@@ -26,6 +26,7 @@ from quorate.chaos.simulation.faults.crash_points import CRASH
 from quorate.chaos.simulation.faults.injector import KINDS
 from quorate.chaos.simulation.faults.wording import in_words
 from quorate.chaos.simulation.plan import ORDINARY, Plan, is_setting
+from quorate.chaos.simulation.profiles import core
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
 from quorate.chaos.simulation.replay.page import last_logs, page
 from quorate.chaos.simulation.replay.recording import Recording
@@ -83,7 +84,7 @@ _nodes = click.option(
     help="Number of nodes; by default the seed chooses 1, 3 or 5.",
 )
 _profile = click.option(
-    "--profile", "--theme", "profile", type=_Profile([ORDINARY, *sorted(PROFILES)]),
+    "--profile", "--theme", "profile", type=_Profile([ORDINARY, *sorted(core.PROFILES)]),
     help="Kind of workload and faults; by default the planted bug or the seed chooses.",
 )  # fmt: skip
 _bug = click.option(
