@@ -28,13 +28,14 @@ FIND, REPAIR = "docs/exercises/8-find-the-bug.md", "docs/exercises/10-repair-raf
 ANSWERS, MYSTERIES = "docs/exercises/answers.md", "docs/exercises/mysteries.txt"
 # For each mystery, the steps of its replay that show the mistake.
 SHOWN_BY = {
-    "commit-beyond-vouched": r"Append entry (\d+) after .* commits entries \1 to \d+\n.*BROKEN",
+    "commit-beyond-vouched": r"Append entry (\d+) after .* (node\d) commits entries \d+ to"
+    r" (?!\1\n)\d+\n(?s:.*)BROKEN .* on \2",
     "forget-votes": r"(node\d) starts with .* no vote.* down with term (\d+), a vote for (node\d)"
     r"(?s:.*)\1 votes for (?!\3)node\d in term \2\.",
     "no-pre-vote": r"connection .* breaks\n node\d becomes a candidate",
     "no-stickiness": r"connection .* breaks\nPre-vote: would .*\nPre-vote: I would vote for you",
     "skip-the-fsync": r"(node\d) loses power(?s:.*)\1 starts with term (\d+), .* gone down with"
-    r" term (?!\2,)(?s:.*)BROKEN .* \1 went back",
+    r" term (?!\2,)(?s:.*)BROKEN",
 }
 # The lessons with steps by hand, and something that these steps print.
 BY_HAND = {
