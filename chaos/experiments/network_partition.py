@@ -13,14 +13,15 @@ from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.targets.target import alone, apart
 
-RECOVERY_SECONDS = 4.0  # Time limit for the larger side to elect a leader and accept a write.
+# For the larger side to elect a leader and accept a write. It is multiplied by the setting's pace.
+RECOVERY_SECONDS = 4.0
 
 
 async def method(lab: Lab) -> None:
     leader = await lab.observer.leader()
     lab.say(f"steady state: {leader} leads {len(lab.target.nodes)} nodes; each node has clients")
     async with lab.traffic(clients=2 * len(lab.target.nodes)):
-        await asyncio.sleep(1.5)
+        await asyncio.sleep(1.5)  # The report compares the faults with this undisturbed traffic.
         follower = next(node for node in lab.target.nodes if node != leader)
         await _cut_off_follower(lab, leader, follower)
         await lab.observer.until(
@@ -33,7 +34,7 @@ async def method(lab: Lab) -> None:
         others = [node for node in lab.target.nodes if node != leader]
         half = len(lab.target.nodes) // 2
         await _split_cluster(lab, [leader, *others[: half - 1]], others[half - 1 :])
-        await asyncio.sleep(1)
+        await asyncio.sleep(1)  # The checkers also get requests from after the repair.
 
 
 async def _cut_off_follower(lab: Lab, leader: str, follower: str) -> None:
@@ -52,6 +53,8 @@ async def _cut_off_follower(lab: Lab, leader: str, follower: str) -> None:
             format_reply(minority),
             is_met=minority.type is not Type.OK,
         )
+        if majority.type is not Type.OK:
+            return  # Without a newer task, the stale read would prove nothing.
         args = {"id": majority.args["id"], "stale": True}
         stale = await lab.client.ask(Process("reader"), "task", args, node=follower)
         lab.expect(
@@ -64,13 +67,13 @@ async def _cut_off_follower(lab: Lab, leader: str, follower: str) -> None:
 async def _split_cluster(lab: Lab, with_leader: Sequence[str], others: Sequence[str]) -> None:
     sides = f"{' '.join(with_leader)} | {' '.join(others)}"
     async with lab.cut("network partition", sides, apart(with_leader, others)):
-        since = lab.now()
-        await asyncio.sleep(RECOVERY_SECONDS)
+        since, limit = lab.now(), RECOVERY_SECONDS * lab.setting.pace
+        await asyncio.sleep(limit)
         took = outage([row for row in lab.recorder.rows if row.args["node"] in others], since)
         lab.expect(
-            f"the side without the leader elects one and writes within {RECOVERY_SECONDS:g} s",
+            f"the side without the leader elects one and writes within {limit:g} s",
             format_outage(took),
-            is_met=took <= RECOVERY_SECONDS,
+            is_met=took <= limit,
         )
         write = await lab.submit(Process("smaller-half"), with_leader[0])
         lab.expect(

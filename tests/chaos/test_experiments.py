@@ -25,10 +25,14 @@ IN_THE_GATE = "kill-the-leader"
 TRIES = 3  # An inconclusive run is repeated, because the host may have been too busy.
 
 
-async def concluded(name: str, place: ClusterSite, *, is_broken: bool) -> Outcome:
+async def concluded(
+    name: str, place: ClusterSite, *, is_broken: bool, is_paced: bool = False
+) -> Outcome:
     """The first run with a conclusive verdict. If there is none, the last run."""
     for _ in range(TRIES):
-        outcome = await run(SHEETS[name], lambda _told: None, is_broken=is_broken, place=place)
+        outcome = await run(
+            SHEETS[name], lambda _told: None, is_broken=is_broken, is_paced=is_paced, place=place
+        )
         if outcome.status is not Status.INCONCLUSIVE:
             break
     return outcome
@@ -53,6 +57,14 @@ async def test_what_is_said_to_break_an_experiment_does(name: str, free_port: in
     outcome = await concluded(name, ClusterSite(LOCAL, free_port, free_port), is_broken=True)
 
     assert outcome.status is Status.BROKEN, explain(outcome, outcome.sheet.promises)
+
+
+@pytest.mark.search
+async def test_the_limit_for_an_election_grows_with_the_teaching_pace(free_port: int) -> None:
+    place = ClusterSite(LOCAL, free_port, free_port)
+    outcome = await concluded("network-partition", place, is_broken=False, is_paced=True)
+
+    assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
 
 
 def test_every_sheet_asks_explains_and_can_be_broken() -> None:
