@@ -10,7 +10,7 @@ from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.setting import Setting
 from quorate.chaos.targets.target import ring_of_majorities
 
-CUT_SECONDS = 8.0
+CUT_SECONDS = 8.0  # Several election timeouts. It is multiplied by the setting's pace.
 TERMS_MAX = 1
 
 
@@ -24,12 +24,12 @@ async def method(lab: Lab) -> None:
         async with lab.cut(
             "each node reaches only its neighbours", ring, ring_of_majorities(lab.target.nodes)
         ):
-            since = lab.now()
-            await asyncio.sleep(CUT_SECONDS)
+            since, seconds = lab.now(), CUT_SECONDS * lab.setting.pace
+            await asyncio.sleep(seconds)
             terms = _highest_term(lab) - before
             lab.expect(
                 f"nodes that hear no leader do not raise the term: at most {TERMS_MAX} new term",
-                f"{terms} in {CUT_SECONDS:g} s",
+                f"{terms} in {seconds:g} s",
                 is_met=terms <= TERMS_MAX,
             )
             writes = len([at for at in acknowledgements(lab.recorder.rows) if at > since])
