@@ -10,7 +10,7 @@ from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
 
-BYTES_PER_SECOND = 250_000
+BYTES_PER_SECOND = 250_000  # It is divided by the pace, so the task outlasts an election timeout.
 TASK_BYTES = 700_000
 
 
@@ -18,15 +18,17 @@ async def method(lab: Lab) -> None:
     leader = await lab.observer.leader()
     term = await _newest_term(lab)
     lab.say(f"steady state: {leader} leads term {term}")
-    throttling = lab.target.throttle(permutations(lab.target.nodes, 2), BYTES_PER_SECOND)
+    rate = BYTES_PER_SECOND / lab.setting.pace
+    throttling = lab.target.throttle(permutations(lab.target.nodes, 2), rate)
     async with lab.traffic(clients=3, pause=0.2):
-        async with lab.impaired("links of 2 Mbit/s", "all nodes", throttling):
+        async with lab.impaired(f"links of {rate * 8 / 1e6:g} Mbit/s", "all nodes", throttling):
             await asyncio.sleep(1)
             lab.say(f"a client submits a task of {TASK_BYTES // 1000} KB")
             began = lab.now()
             data = lab.random.randbytes(TASK_BYTES // 2).hex()
             await lab.submit(Process("uploader"), leader, data=data)
             lab.say(f"it has its answer after {lab.now() - began:.1f} s")
+            await asyncio.sleep(began + TASK_BYTES / rate - lab.now())  # If the request timed out.
         await asyncio.sleep(1)
     elections = await _newest_term(lab) - term
     lab.expect("there is no election", f"{elections} new terms", is_met=not elections)
