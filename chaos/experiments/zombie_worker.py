@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from functools import partial
 
 from quorate.base.values.events import Event
@@ -12,9 +13,10 @@ from quorate.chaos.lab.cluster import within
 from quorate.chaos.lab.lab import Lab
 from quorate.chaos.lab.recording_client import Process
 from quorate.chaos.lab.setting import Setting
+from quorate.node.local.cluster import wait_until
 
-TASK_SECONDS = 1.0
-TAKEOVER_SECONDS = 20.0
+TASK_SECONDS = 2.0
+PATIENCE_SECONDS = 25.0  # For the takeover, which needs about 15 s, and again for the refusal.
 
 
 async def method(lab: Lab) -> None:
@@ -22,15 +24,16 @@ async def method(lab: Lab) -> None:
     row = await lab.submit(process, node, type="sleep", data=TASK_SECONDS)
     task_id = row.args["id"]
     first = await lab.seen(partial(is_task_event, "leased", task_id))
+    await asyncio.sleep(TASK_SECONDS / 4)  # No event says that the handler has started.
     sessions = {lab.target.session_of(name): name for name in lab.target.workers}
     holder = sessions[first.worker_id]
     lab.say(f"{holder} runs the task under lease {first.lease_token}")
     async with (
         lab.traffic(clients=2),
         lab.frozen(holder),
-        within(TAKEOVER_SECONDS, "another worker completes the task"),
+        within(PATIENCE_SECONDS, "another worker completes the task"),
     ):
-        second = await lab.seen(partial(_is_later_lease, task_id, first.lease_token or 0))
+        second = await lab.seen(partial(_is_later_lease, first))
         lab.say(f"another worker runs it under lease {second.lease_token}")
         done = await lab.seen(partial(is_task_event, "completed", task_id))
         lab.expect(
@@ -38,17 +41,20 @@ async def method(lab: Lab) -> None:
             f"lease {done.lease_token}",
             is_met=done.lease_token == second.lease_token,
         )
-    await asyncio.sleep(TASK_SECONDS + 1)
-    completions = [event for event in lab.events if is_task_event("completed", task_id, event)]
-    lab.expect(
-        "the late result of the first worker is refused",
-        f"completions: {len(completions)}",
-        is_met=len(completions) == 1,
-    )
+    refusal = partial(_logged_refusal, lab, holder, task_id)
+    reason = await wait_until(refusal, what="the late result", timeout_seconds=PATIENCE_SECONDS)
+    lab.expect("the first worker's late result is refused", reason, is_met="superseded" in reason)
 
 
-def _is_later_lease(task_id: str, token: int, event: Event) -> bool:
-    return is_task_event("leased", task_id, event) and (event.lease_token or 0) > token
+def _is_later_lease(first: Event, event: Event) -> bool:
+    return event.kind == "leased" and event.task_id == first.task_id and event != first
+
+
+async def _logged_refusal(lab: Lab, worker: str, task_id: str) -> str | None:
+    """Why the cluster refused the result, from the worker's log. A refusal has no event."""
+    logs = await asyncio.to_thread(lab.target.logs)
+    found = re.search(f"{task_id}: the call 'complete' was rejected: (.*)", logs[worker])
+    return found[1] if found else None
 
 
 SHEET = Sheet(

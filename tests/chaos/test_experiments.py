@@ -67,6 +67,14 @@ async def test_the_limit_for_an_election_grows_with_the_teaching_pace(free_port:
     assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
 
 
+@pytest.mark.integration
+async def test_the_zombie_worker_shows_why_its_result_was_refused(free_port: int) -> None:
+    place = ClusterSite(LOCAL, free_port, free_port)
+    outcome = await concluded("zombie-worker", place, is_broken=False)
+
+    assert "was superseded by lease" in outcome.expectations[-1].observed
+
+
 def test_every_sheet_asks_explains_and_can_be_broken() -> None:
     for sheet in SHEETS.values():
         assert sheet.question.endswith("?")
