@@ -4,6 +4,10 @@ A `DirectConnection` is an HTTP connection to the same node as a WebSocket `Conn
 with it. It does no failover. Unless a call succeeds at once, `Connection.call` takes the call over,
 so the usual timeouts and retries apply.
 
+The socket has one owner at a time: the `DirectConnection` between calls, the caller's thread during
+`submit`, then the `DirectCall` if the reply is late, and the event loop from `follow` on. Ownership
+passes by `list.pop`, which is atomic, so no lock is needed.
+
 `http.client` would take three times the processor time of all the rest. So this module parses only
 the responses that nodes write, and treats any other response as lost.
 """
@@ -16,7 +20,7 @@ import re
 import socket
 import ssl
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -55,25 +59,45 @@ def submit_direct(
 ) -> DirectCall | None:
     """Send a task to the node of *connection*, and wait briefly. None: nothing was sent."""
     if (direct := connection.direct) is None:
-        # The sockets of gevent and similar libraries cannot pass from one thread to another.
-        is_supported = socket.socket.__module__ == "socket" and "@" not in connection.url
-        if not is_supported or connection.address is None:
-            return None
-        if connection.leadership is not None and not connection.leadership.has_room:
+        if not _allows_direct(connection):
             return None
         direct = connection.direct = DirectConnection(connection, credentials)
     return direct.submit(task, extras)
 
 
+def parse_response(received: bytes) -> tuple[Reply, bool] | None:
+    """Return the reply, and whether the server closes the connection. None: more must arrive.
+
+    Raises:
+        ValueError, msgspec.DecodeError: the response is not a node's.
+    """
+    if len(received) > _RESPONSE_BYTES_MAX:
+        raise ValueError(f"the response has more than {_RESPONSE_BYTES_MAX:,} bytes")
+    head, has_head, body = received.partition(b"\r\n\r\n")
+    if not has_head:
+        return None
+    head = head.lower()
+    status, length, index = _STATUS.match(head), _LENGTH.search(head), _INDEX.search(head)
+    is_problem = b"\r\ncontent-type: application/problem+json" in head
+    if not status or not length or not (index or is_problem):
+        raise ValueError(f"the response is not a node's: {received[:40]!r}")
+    if len(body) < int(length[1]):
+        return None
+    value = json.loads(body) if is_problem else msgspec.msgpack.decode(body)
+    if is_problem and (type(value) is not dict or value.get("type") != _type_of(value)):
+        raise ValueError(f"the problem is not a node's: {body[:80]!r}")
+    reply = Reply(int(status[1]), value, int(index[1]) if index else 0)
+    return reply, b"\r\nconnection: close" in head
+
+
 class DirectConnection:
     """Serves one call at a time, from any thread. Concurrent calls share the WebSocket instead."""
 
-    def __init__(self, websocket: Connection, credentials: Credentials) -> None:
-        self.websocket = websocket
-        url = websocket.url
+    def __init__(self, connection: Connection, credentials: Credentials) -> None:
+        self.connection = connection
         self._credentials = credentials
-        self._parts = parts = urlsplit(url)
-        headers = credentials.headers(url) | {
+        self._parts = parts = urlsplit(connection.url)
+        headers = credentials.headers(connection.url) | {
             "Host": parts.netloc,
             "Content-Type": "application/msgpack",
             "Accept": "application/msgpack",
@@ -115,7 +139,7 @@ class DirectConnection:
         self.take_back(None)
 
     def take_back(self, stream: socket.socket | None) -> None:
-        """Keep the socket for the next call."""
+        """Take the socket from its owner, and keep it for the next call."""
         self._idle.append(stream)
         if self._is_closed:
             self.close()
@@ -148,8 +172,8 @@ class DirectConnection:
             return None
 
     def _open(self) -> socket.socket:
-        assert self.websocket.address is not None
-        with socket.create_connection(self.websocket.address, OPEN_SECONDS) as plain:
+        assert self.connection.address is not None
+        with socket.create_connection(self.connection.address, OPEN_SECONDS) as plain:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self._parts.scheme != "https":
                 stream = plain.dup()  # The `with` block closes the original, also after an error.
@@ -177,20 +201,17 @@ class DirectConnection:
         return head + body
 
 
-class DirectCall:
-    """A call that may have reached the node. The end of its `with` block releases it."""
+class DirectCall(AbstractContextManager["DirectCall"]):
+    """A call that may have reached the node. It owns the socket until `release` or `follow`."""
 
-    def __init__(self, connection: DirectConnection, stream: socket.socket) -> None:
+    def __init__(self, direct: DirectConnection, stream: socket.socket) -> None:
         self.reply: Reply | None = None
-        self.websocket = connection.websocket
-        self._connection = connection
+        self.connection = direct.connection
+        self._direct = direct
         self._owned = [stream]  # Whoever removes the socket must release it.
         self._received = b""
         self._failure = ""  # Why no reply will come. Empty as long as one may.
         self._is_last = False  # Whether the server closes the connection after the response.
-
-    def __enter__(self) -> None:
-        return None
 
     def __exit__(self, *_raised: object) -> None:
         self.release()
@@ -210,12 +231,12 @@ class DirectCall:
         self._read(stream)
 
     def release(self) -> None:
-        """Free the socket, unless `follow` has taken it."""
+        """Give the socket back, unless `follow` has taken it. The `with` block ends with this."""
         with suppress(IndexError):
             self._give_back(self._owned.pop())
 
     def follow(self, response: asyncio.Future[Reply]) -> None:
-        """Read the reply on the event loop, and set *response*. Stop once that future is done."""
+        """Read the reply on the event loop, which owns the socket until *response* is done."""
         if self._settle(response):
             return
         try:
@@ -245,14 +266,14 @@ class DirectCall:
             if self.reply is not None:
                 response.set_result(self.reply)
             elif self._failure:
-                response.set_exception(ReplyLost(self.websocket.url, self._failure))
+                response.set_exception(ReplyLost(self.connection.url, self._failure))
         return response.done()
 
     def _give_back(self, stream: socket.socket) -> None:
         if self.reply is None or self._is_last:
-            self._connection.discard(stream)
+            self._direct.discard(stream)
         else:
-            self._connection.take_back(stream)
+            self._direct.take_back(stream)
 
     def _read(self, stream: socket.socket) -> None:
         try:
@@ -261,30 +282,23 @@ class DirectCall:
                 if not data:
                     raise ConnectionError("closed by the server")
                 self._received += data
-                self._parse()
+                if parsed := parse_response(self._received):
+                    self.reply, self._is_last = parsed
         except _WOULD_BLOCK:
             return
         except (OSError, ValueError, msgspec.DecodeError) as error:
             self._failure = f"{type(error).__name__}: {error}"
 
-    def _parse(self) -> None:
-        """Set `reply` if the response is complete. Raises `ValueError` if it is not a node's."""
-        if len(self._received) > _RESPONSE_BYTES_MAX:
-            raise ValueError(f"the response has more than {_RESPONSE_BYTES_MAX:,} bytes")
-        head, is_complete, body = self._received.partition(b"\r\n\r\n")
-        if not is_complete:
-            return
-        head = head.lower()
-        status, length, index = _STATUS.match(head), _LENGTH.search(head), _INDEX.search(head)
-        is_problem = b"\r\ncontent-type: application/problem+json" in head
-        if not status or not length or not (index or is_problem):
-            raise ValueError(f"the response is not a node's: {self._received[:40]!r}")
-        if len(body) >= int(length[1]):
-            value = json.loads(body) if is_problem else msgspec.msgpack.decode(body)
-            if is_problem and not (type(value) is dict and value.get("type") == _type_of(value)):
-                raise ValueError(f"the problem is not a node's: {body[:80]!r}")
-            self._is_last = b"\r\nconnection: close" in head
-            self.reply = Reply(int(status[1]), value, int(index[1]) if index else 0)
+
+def _allows_direct(connection: Connection) -> bool:
+    """Whether *connection* may get a `DirectConnection`."""
+    # gevent replaces this class with its own, whose sockets cannot pass between threads. A test
+    # checks that the replacement has another module.
+    is_patched = socket.socket.__module__ != "socket"
+    has_login = "@" in urlsplit(connection.url).netloc  # Only aiohttp makes a header of it.
+    # A node decides this once, in the handshake, so later calls need not check it again.
+    is_node_full = connection.leadership is not None and not connection.leadership.has_room
+    return connection.address is not None and not (is_patched or has_login or is_node_full)
 
 
 def _type_of(problem: Mapping[str, object]) -> str:

@@ -326,7 +326,7 @@ class Caller:
         home = routed = None  # The connection to *url*, and the one that `LeaderRoute` has chosen.
         try:
             if sent is not None:
-                connection = routed = self._route.continue_on(sent.websocket)
+                connection = routed = self._route.continue_on(sent.connection)
             else:
                 home = connections.get(url, call.lane) or await connections.open(url, call.lane)
                 connection = home

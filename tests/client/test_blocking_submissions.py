@@ -3,6 +3,8 @@
 import asyncio
 import re
 import signal
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -126,6 +128,45 @@ async def test_a_text_that_no_header_can_carry_goes_over_the_websocket(link, que
         assert (stored(client, queue), posted(link.url)) == ([0, 1], before)
 
     await link.run(test, traceparent=lambda: trace)
+
+
+@on_the_nodes_loop
+async def test_a_url_with_a_login_uses_only_the_websocket(url):
+    def test():
+        before = posted(url)
+        with BlockingClient(url.replace("//", "//user:password@")) as client:
+            warm_up(client)
+
+        assert posted(url) == before
+
+    await asyncio.to_thread(test)
+
+
+SUBMITTER = """
+import sys
+if sys.argv[2] == "gevent":
+    from gevent import monkey
+    monkey.patch_all()
+from quorate import BlockingClient
+
+with BlockingClient(sys.argv[1]) as client:
+    for _ in range(int(sys.argv[3])):
+        client.submit("noop", queue="warm-up")
+"""
+
+
+@pytest.mark.slow
+@on_the_nodes_loop
+@pytest.mark.parametrize(("sockets", "is_direct"), [("standard", True), ("gevent", False)])
+async def test_only_pythons_own_sockets_are_used_directly(url, sockets, is_direct):
+    def test():
+        before = posted(url)
+        command = [sys.executable, "-P", "-c", SUBMITTER, url, sockets, str(WARM_UP)]
+        subprocess.run(command, timeout=60, check=True)
+
+        assert (posted(url) > before) == is_direct
+
+    await asyncio.to_thread(test)
 
 
 @on_the_nodes_loop
