@@ -3,20 +3,36 @@
 import pytest
 
 from quorate.cluster.state_machine.scheduling.commands import Leave
-from quorate.cluster.state_machine.tasks.commands import Cancel, RemoveDead, Retry
+from quorate.cluster.state_machine.tasks.commands import Cancel, DeleteTask, RemoveDead, Retry
+
+LEASE_MS = 15_000  # That of the driver's state machine.
+RETRY_DELAY_MS = 10_000  # At least the default delay before the first retry.
 
 
 def test_tasks_of_a_key_run_one_at_a_time_in_order(driver):
     driver.submit("a1", "a2", "a3", key="a")
+    driver.worker(slots=9)
+
+    for task_id in ("a1", "a2", "a3"):
+        assert driver.running() == [task_id]
+        driver.complete(task_id)
+
+
+def test_a_key_does_not_hold_up_other_tasks(driver):
+    driver.submit("a1", "a2", key="a")
     driver.submit("b1", key="b")
     driver.submit("free")
     driver.worker(slots=9)
 
     assert driver.running() == ["a1", "b1", "free"]
-    assert driver.waits_for("a2") == "key"
+
+
+def test_a_waiting_task_names_the_task_that_has_its_key(driver):
+    driver.submit("a1", "a2", "a3", key="a")
+    driver.worker(slots=9)
+
+    assert driver.waits_for("a3") == "key"
     assert driver.task("a3").waiting_detail == "task a1, which is processing, has the key 'a'"
-    driver.complete("a1")
-    assert driver.running() == ["b1", "free", "a2"]
 
 
 def test_the_same_key_in_another_queue_is_another_key(driver):
@@ -42,7 +58,7 @@ def test_a_task_that_waits_for_its_retry_keeps_its_key(driver):
     driver.fail("a")
 
     assert (driver.status("a"), driver.running()) == ("retrying", [])
-    driver.after(10_000)
+    driver.after(RETRY_DELAY_MS)
     assert driver.running() == ["a"]
 
 
@@ -58,14 +74,36 @@ def test_a_task_for_later_joins_the_order_when_it_is_due(driver):
     assert driver.running() == ["later"]
 
 
-@pytest.mark.parametrize("end", [Cancel, lambda _: Leave("w")])
-def test_the_key_passes_on_whatever_ends_the_task(driver, end):
+@pytest.mark.parametrize("end", [Cancel("a"), DeleteTask("a")], ids=["cancelled", "deleted"])
+def test_the_key_passes_on_when_a_waiting_task_ends(driver, end):
     driver.submit("a", "b", key="k")
 
-    driver.do(end("a")) if end is Cancel else driver.do(Cancel("a"))
-    driver.worker()
+    driver.do(end)
+    driver.worker(slots=2)
 
     assert driver.running() == ["b"]
+
+
+def cancel_and_stop(driver):
+    driver.do(Cancel("a"))
+    driver.fail("a")  # The worker reports that the handler has stopped.
+
+
+@pytest.mark.parametrize(
+    ("end", "status"),
+    [
+        (lambda driver: driver.complete("a"), "completed"),
+        (lambda driver: driver.fail("a", retry=False), "failed"),
+        (cancel_and_stop, "cancelled"),
+    ],
+)
+def test_the_key_passes_on_when_a_running_task_ends(driver, end, status):
+    driver.submit("a", "b", key="k")
+    driver.worker(slots=2)
+
+    end(driver)
+
+    assert (driver.status("a"), driver.running()) == (status, ["b"])
 
 
 def test_a_released_task_keeps_its_place(driver):
@@ -75,15 +113,6 @@ def test_a_released_task_keeps_its_place(driver):
     driver.worker("v")
 
     assert driver.held("v") == ["a"]
-
-
-def test_a_failed_task_lets_the_next_one_run(driver):
-    driver.submit("a", "b", key="k")
-    driver.worker()
-
-    driver.fail("a", retry=False)
-
-    assert driver.running() == ["b"]
 
 
 def test_a_failed_task_can_hold_its_key_until_it_is_retried(driver):
@@ -134,9 +163,7 @@ def test_a_retried_task_joins_the_end_of_the_line(driver):
 def test_the_task_of_a_lost_worker_keeps_its_key(driver):
     driver.submit("a", "b", key="k")
     driver.worker("w")
-    driver.after(20_000)
-    driver.after(20_000)
+    driver.after(LEASE_MS + 1)  # "w" sends no heartbeat, so it is lost.
     driver.worker("v", slots=2)
-    driver.after(0)
 
-    assert driver.held("v") == ["a"]
+    assert (driver.session("w").status, driver.held("v")) == ("lost", ["a"])
