@@ -7,7 +7,8 @@ import { isWhole, type Places, placesAt } from "./encryption.js";
 import { InvalidValue } from "./errors.js";
 import { isMembers, type Members, type Plain, put } from "./msgpack.js";
 import { checkSize } from "./sizes.js";
-import { gettersOf, type Located, Rival, type Surplus, warnOf, warnOnce } from "./undeclared.js";
+import { type Located, Rival, type Surplus, warnOf } from "./undeclared.js";
+import { warnOnce } from "./warnings.js";
 
 /** The part of JSON Schema that `quorate codegen` writes into a TypeScript file. */
 export interface Schema {
@@ -529,6 +530,14 @@ function typeOf(value: unknown): string {
 	if (Array.isArray(value) || value instanceof Set) return "array";
 	if (typeof value !== "object" || isMembers(value)) return typeof value;
 	return Object.prototype.toString.call(value).slice("[object ".length, -1);
+}
+
+/** The names of the getters that an object has from its class and its base classes. */
+function gettersOf(given: object): string[] {
+	const parent = Object.getPrototypeOf(given);
+	if (parent === null || Object.getPrototypeOf(parent) === null) return [];
+	const own = Object.entries(Object.getOwnPropertyDescriptors(parent));
+	return [...own.filter(([, each]) => each.get).map(([key]) => key), ...gettersOf(parent)];
 }
 
 /** A `Date` takes 30 February for a day in March. */

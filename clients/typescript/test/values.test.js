@@ -41,6 +41,28 @@ test("a value that could get the defaults of two classes is refused", () => {
 	assert.throws(() => read({}, { anyOf: [paid, refunded] }), /tell the types of its union apart/);
 });
 
+const full = record({ charge: { type: "string" } });
+const refund = { anyOf: [full, record({ ...full.properties, cents: { type: "integer" } })] };
+
+function send(value, schema) {
+	return converted(value, schema, "result", { definitions: {}, isSent: true });
+}
+
+test("an invalid field of one class is not dropped to fit another class", () => {
+	assert.throws(() => send({ charge: "c", cents: 0.5 }, refund), /cents must be an integer/);
+});
+
+test("any unknown key that is sent may be a misspelt field of another class", () => {
+	for (const key of ["cent", "note"]) {
+		const message = `result.${key} is unknown, and may be a misspelling of the omitted 'cents'`;
+		assert.throws(() => send({ charge: "c", [key]: 5 }, refund), { message });
+	}
+});
+
+test("an unknown key in a result that is read is not taken for a misspelling", () => {
+	assert.deepEqual(read({ charge: "c", cent: 5 }, refund), { charge: "c", cent: 5 });
+});
+
 test("a scalar is converted only if no option has its type", () => {
 	const decimal = { type: "string", format: "decimal" };
 	assert.equal(read(5, { anyOf: [decimal, { type: "integer" }] }), 5);
