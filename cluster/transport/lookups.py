@@ -28,7 +28,9 @@ class Lookups:
             running = asyncio.get_running_loop().create_task(_look_up(host))
             self._running[host] = running
             running.add_done_callback(lambda done: self._ended(host, done))
-        return await asyncio.shield(running)
+        # From Python 3.14 on, `shield` would log a failure that comes after a cancellation.
+        await asyncio.wait([running])
+        return running.result()
 
     def stop(self) -> None:
         """Cancel the tasks that wait for look-ups."""
