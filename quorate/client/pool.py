@@ -76,7 +76,11 @@ class Connections:
             # the exception was never retrieved.
             opening.add_done_callback(_has_ended)
             self._opened[url, lane] = opening
-        return await asyncio.shield(opening)  # Cancelling one caller must not stop the others.
+        if not opening.done():
+            # Cancelling one caller must not stop the others. From Python 3.14 on, `shield` would
+            # log a failure that comes after the cancellation.
+            await asyncio.wait([opening])
+        return opening.result()
 
     async def _open(self, url: str, lane: int) -> Connection:
         has_others = len(self._nodes) > 1
