@@ -113,8 +113,8 @@ class _SlotCounter:
         partitions = self._partitions if self._may_start() else []
         lines = self._state.ready.aside.lines.items() if self._may_start() else ()
         # More workers would not help the lines that wait for space, which shun no tail.
-        aside = sum([len(line) for key, line in lines if key[0] == self._queue.name and key[3]])
-        return aside + sum(map(self._starts_in, self._visit(partitions)))
+        aside = [line for key, line in lines if key.queue == self._queue.name and key.shunned_tail]
+        return sum(map(len, aside)) + sum(map(self._starts_in, self._visit(partitions)))
 
     def _may_start(self) -> bool:
         is_stopped = self._queue.is_paused or self._state.of(Maintenance).mode is not None

@@ -6,7 +6,7 @@ The records are plain data, and only the modules of `cluster.state_machine` chan
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
@@ -194,6 +194,17 @@ class SharedSpecs:
 
 # In the compiled form, `acyclic` hides an object from the garbage collector. This saves 16 bytes
 # and the collector's time for each task. `memory/freeing.py` frees these objects.
+class AsideReason(NamedTuple):
+    """Why a task has stepped aside: it either shuns a worker, or waits for space.
+
+    The fields of the other case keep their defaults. Snapshots store the fields in this order.
+    """
+
+    shunned_tail: str = ""  # If it shuns a worker: see `last_attempts.py`.
+    unstarted_by: tuple[int, ...] = ()  # If it shuns a worker: `TaskRun.unstarted_by` at that time.
+    workflow_number: int = 0  # If it waits for space: see `headroom.root_of`.
+
+
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, eq=False)
 class TaskRun:
@@ -260,9 +271,7 @@ class TaskRun:
     is_overdue: bool = False  # Whether the running task is past its timeout: see `timeouts.py`.
     checkpoint_digest: bytes | None = None  # As in the newest `Report` of an unfinished task.
     failed_only_on: str | None = None  # Of an unfinished task: see `last_attempts.py`.
-    # If the task has stepped aside: the tail that it shuns, its `unstarted_by` at that time, and 0.
-    # If it waits for space, the first two are empty, and the last is the number of its workflow.
-    aside: tuple[str, tuple[int, ...], int] | None = None
+    aside: AsideReason | None = None  # Set if the task has stepped aside.
     steps: Steps | None = None
     timeout: int | None = None  # The cluster time at which the run times out, encoded by `due_key`.
 
@@ -357,7 +366,8 @@ def batch_of(task: Task) -> Item | None:
 
 def waits_for_space(task: Task) -> bool:
     """Whether *task* was suspended before a step, because the cluster is full."""
-    return task.run is not None and task.run.aside is not None and task.run.aside[2] > 0
+    run = task.run
+    return run is not None and run.aside is not None and run.aside.workflow_number > 0
 
 
 def is_dead_letter(task: Task) -> bool:

@@ -12,7 +12,7 @@ from itertools import islice
 from quorate.cluster.state_machine.flow_control import usage
 from quorate.cluster.state_machine.model import PENDING, PROCESSING
 from quorate.cluster.state_machine.records.ready.aside import reason_of
-from quorate.cluster.state_machine.records.tasks import Task, waits_for_space
+from quorate.cluster.state_machine.records.tasks import AsideReason, Task, waits_for_space
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import last_attempts, transitions
@@ -26,7 +26,7 @@ def step_aside(state: State, task: Task, tail: str) -> bool:
     state.units_left -= 1
     run = transitions.run_of(state, task)
     state.ready.remove(task)
-    run.aside = tail, run.unstarted_by, 0
+    run.aside = AsideReason(shunned_tail=tail, unstarted_by=run.unstarted_by)
     state.ready.aside.add(task)
     return True
 
@@ -87,5 +87,5 @@ def _is_open(state: State, task: Task) -> bool:
 
 
 def _shunned(state: State, task: Task) -> str | None:
-    tail = reason_of(task)[0]
+    tail = reason_of(task).shunned_tail
     return tail if tail and last_attempts.has_other(state, task, tail) else None

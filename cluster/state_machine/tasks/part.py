@@ -37,6 +37,7 @@ from quorate.cluster.state_machine.records.overrun_records import Overrun
 from quorate.cluster.state_machine.records.streams import stream_of_values, values_of_stream
 from quorate.cluster.state_machine.records.tables import Tables
 from quorate.cluster.state_machine.records.tasks import (
+    AsideReason,
     EntryStamp,
     SharedSpec,
     SharedSpecs,
@@ -148,6 +149,7 @@ def _load_tasks(
         output=stream_of_values,
         logs=stream_of_values,
         item=item_of_values,
+        aside=lambda values: None if values is None else AsideReason(*values),
     )
     for at, run in zip(started, runs, strict=True):
         run.timeline = event_history.loaded(run.timeline, loading.intern)

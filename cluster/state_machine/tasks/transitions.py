@@ -154,6 +154,7 @@ def offer_to_scheduler(state: State, task: Task) -> None:
 def return_to_line(state: State, task: Task) -> None:
     """Give a task that has stepped aside its place again."""
     state.ready.aside.remove(task)
+    run_of(state, task).aside = None
     offer_to_scheduler(state, task)
 
 
@@ -180,6 +181,8 @@ def _leave(state: State, task: Task) -> None:
             keys.withdraw(spec.queue_record, task, key)
         elif not keys.is_held_back(task):
             state.ready.remove(task)
+            if task.run is not None:
+                task.run.aside = None
     elif status is FAILED and is_dead_letter(task):
         task.spec.tables.dead.remove(task)
     elif status in FINAL:

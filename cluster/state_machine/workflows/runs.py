@@ -18,7 +18,7 @@ from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, PENDING, TaskStatus
 from quorate.cluster.state_machine.records import keys, sizes
 from quorate.cluster.state_machine.records.steps import Steps, children_of
-from quorate.cluster.state_machine.records.tasks import Task, TaskRun
+from quorate.cluster.state_machine.records.tasks import AsideReason, Task, TaskRun
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
@@ -144,7 +144,9 @@ def suspend(state: State, command: Suspend) -> Accepted | Refused:
         # The handler has not reacted to the cancellation yet.
         cancellation.wait_for_children(state, task)
     else:
-        run.aside = ("", (), headroom.root_of(state, task)) if needs_space else None
+        run.aside = (
+            AsideReason(workflow_number=headroom.root_of(state, task)) if needs_space else None
+        )
         steps.block(state, task, command.until)
     return Accepted(task.id, task.status)
 

@@ -1,16 +1,25 @@
 """The pending tasks that have *stepped aside*, so that the tasks behind them go on.
 
-The scheduler does not see them. This module is only an index: `scheduling/stepping_aside.py` has
-the rules.
+The scheduler does not see them. This module is only an index, and changes no task:
+`scheduling/stepping_aside.py` has the rules.
 """
 
 from __future__ import annotations
 
-from quorate.cluster.state_machine.records.tasks import Task
+from typing import NamedTuple
+
+from quorate.cluster.state_machine.records.tasks import AsideReason, Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-# The queue, type and required tags, and the shunned tail and the workers in `TaskRun.aside`.
-LineKey = tuple[str, str, tuple[str, ...], str, tuple[int, ...]]
+
+class LineKey(NamedTuple):
+    """What the tasks of a line have in common. The last two fields are from `AsideReason`."""
+
+    queue: str
+    type: str
+    requires: tuple[str, ...]
+    shunned_tail: str
+    unstarted_by: tuple[int, ...]
 
 
 class Aside:
@@ -29,13 +38,11 @@ class Aside:
         self.lines[key].add(task)
 
     def remove(self, task: Task) -> None:
-        """Remove a task, and clear its `TaskRun.aside`."""
+        """Remove a task whose `TaskRun.aside` is still as it was when the task was added."""
         key = _key(task)
         self.lines[key].remove(task)
         if self.lines[key].first is None:
             del self.lines[key]
-        assert task.run is not None, "a task that has stepped aside must have a Run record"
-        task.run.aside = None
 
     def firsts(self) -> list[Task]:
         """The first task of each line, in order."""
@@ -46,18 +53,18 @@ class Aside:
         return self.lines[_key(task)]
 
 
-def reason_of(task: Task) -> tuple[str, tuple[int, ...], int]:
+def reason_of(task: Task) -> AsideReason:
     """The `TaskRun.aside` of a task that has stepped aside."""
-    assert task.run is not None, "a task that has stepped aside must have a Run record"
+    assert task.run is not None, "a task that has stepped aside must have a `TaskRun`"
     assert task.run.aside is not None, "the task must have stepped aside"
     return task.run.aside
 
 
 def order_of(task: Task) -> tuple[int, int]:
-    """Sorts the tasks by their places, but those that wait for space by their workflows first."""
-    return reason_of(task)[2], task.sort_key
+    """The sort key: tasks that shun a worker, then those that wait for space, by workflow."""
+    return reason_of(task).workflow_number, task.sort_key
 
 
 def _key(task: Task) -> LineKey:
-    tail, rejected_by, _ = reason_of(task)
-    return task.spec.queue, task.spec.type, task.spec.requires, tail, rejected_by
+    spec, reason = task.spec, reason_of(task)
+    return LineKey(spec.queue, spec.type, spec.requires, reason.shunned_tail, reason.unstarted_by)

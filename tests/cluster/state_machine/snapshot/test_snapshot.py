@@ -44,7 +44,7 @@ from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.streams import Stream
 from quorate.cluster.state_machine.records.tables import Tables, Tally
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
-from quorate.cluster.state_machine.records.tasks import EntryStamp, Task, TaskRun
+from quorate.cluster.state_machine.records.tasks import AsideReason, EntryStamp, Task, TaskRun
 from quorate.cluster.state_machine.records.turns import QueueTurns, Tenant, Tenants
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.schedules.part import COUNTS
@@ -158,6 +158,7 @@ def test_every_field_of_a_task_is_kept():
     run.output, run.logs = Stream(7), Stream(6)
     run.steps = Steps(3)
     run.item = Item(*Item._fields)
+    run.aside = AsideReason("tail", (4,), 5)
     run.timeout = None  # The task is no longer running.
     run.timeline = (9, 1, 1, 0, "leased", "worker_id", 7, 1, "error")
     task = Task(**{field.name: field.name for field in fields(Task)})
