@@ -32,7 +32,7 @@ async def _report(readiness: Readiness) -> None:
     has_started = False
     sent = None
     while systemd.is_listening():
-        reason = readiness.why_not()
+        reason = readiness.unready_reason()
         if reason == CATCHING_UP:
             waits_until = clock() + ALONE_SECONDS
         has_started |= reason is None or clock() >= waits_until

@@ -472,7 +472,7 @@ async def livez(_call: Call) -> Reply[types.Life]:
 @resource.get("/readyz", roles=OPEN, scope=OWN_QUEUES, query=IGNORED_QUERY, statuses=[200, 503])
 async def readyz(call: Call) -> Reply[types.Readiness]:
     """Check that the node is up to date and sees a quorum."""
-    reason = call.service.readiness.why_not()
+    reason = call.service.readiness.unready_reason()
     if reason is None:
         return Reply({"status": "ready"})
     readiness: types.Readiness = {"status": "not ready", "reason": reason}

@@ -39,7 +39,7 @@ class Readiness:
                 await self._check()
             await asyncio.sleep(CHECK_SECONDS)
 
-    def why_not(self) -> str | None:
+    def unready_reason(self) -> str | None:
         """Why this node should get no requests now; None if it should."""
         status = self._replica.status()
         if self._replica.is_out and status.trouble is not None:
@@ -67,8 +67,9 @@ class Readiness:
         """
         if self._replica.is_out:
             return
-        index = await self._replica.committed_index(timeout_seconds=TIMEOUT_SECONDS)
+        # The answer may arrive late, and may lack whatever was committed after the request.
         asked_at = asyncio.get_running_loop().time()
+        index = await self._replica.committed_index(timeout_seconds=TIMEOUT_SECONDS)
         if not self.has_caught_up:
             self._notifier.count_after(index)
         await self._replica.wait_applied(index, timeout_seconds=TIMEOUT_SECONDS)

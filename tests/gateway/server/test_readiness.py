@@ -17,10 +17,12 @@ from quorate.cluster.raft import disk_speed
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
 from quorate.cluster.state_machine.tasks.queries import GetCounts
+from quorate.gateway.delivery.notifier import Notifier
 from quorate.gateway.server import readiness
 from tests.cluster.conftest import Cluster, SlowDisk, a_task
 from tests.gateway.conftest import serve_replica
 from tests.stalls import stalls_hidden
+from tests.waiting import wait_until
 
 CATCHING_UP = {"status": "not ready", "reason": "this node is catching up"}
 
@@ -128,6 +130,32 @@ async def test_a_node_that_falls_far_behind_is_no_longer_ready(
         await readyz(http, 200)
 
     assert behind == CATCHING_UP
+
+
+@pytest.mark.parametrize(
+    ("pause_seconds", "expected"),
+    [(0, None), (readiness.BEHIND_SECONDS + 1, CATCHING_UP["reason"])],
+)
+async def test_an_answer_of_the_leader_is_as_old_as_its_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pause_seconds: float, expected: str | None
+) -> None:
+    monkeypatch.setattr(readiness, "CHECK_SECONDS", 3600)  # Only the first check counts.
+    loop, alone = asyncio.get_running_loop(), Cluster(1, tmp_path, {})
+    clock = loop.time
+    replica = await alone.start("node1")
+    await replica.read(GetCounts())
+    checks = readiness.Readiness(replica, Notifier())
+
+    async with asyncio.TaskGroup() as group:
+        checking = group.create_task(checks.run())
+        # This runs after the check has asked, and before it gets the answer.
+        loop.call_soon(monkeypatch.setattr, loop, "time", lambda: clock() + pause_seconds)
+        await wait_until(lambda: checks.has_caught_up)
+        reason = checks.unready_reason()
+        checking.cancel()
+    await alone.stop("node1")
+
+    assert reason == expected
 
 
 @pytest.mark.slow
