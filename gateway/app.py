@@ -29,7 +29,8 @@ from quorate.gateway.pages.values import with_large_result
 from quorate.gateway.resources.catalogue import ROUTES
 from quorate.gateway.resources.tasks import get_task
 from quorate.gateway.resources.work_problems import observe_progress
-from quorate.gateway.routing.calls import accept_header, exchange, weight
+from quorate.gateway.routing.calls import exchange
+from quorate.gateway.routing.negotiation import accept_header, weight
 from quorate.gateway.routing.resource import Route, StreamHandler
 from quorate.gateway.schema.problems import Problem
 from quorate.gateway.server.bodies import BODY_BYTES_MAX

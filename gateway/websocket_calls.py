@@ -236,7 +236,7 @@ class CallsInFlight:
             if route is None:
                 self._reply_problem(number, _unknown(called.name))
                 return
-            call = FrameCall(service, route, called, buffer, is_large)
+            call = FrameCall(service, route, called, buffer, is_large=is_large)
             if self._permit is not None:
                 set_permit(self._permit.acting_as(route.roles))
             reply = await run_handler(handler or route.handler, call)

@@ -29,7 +29,8 @@ from quorate.gateway.access.redaction import hides_content, readable_queues, red
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.task_filters import QUEUE
 from quorate.gateway.responses.events import serialize_event
-from quorate.gateway.routing.calls import HttpCall, accept_header, weight
+from quorate.gateway.routing.calls import HttpCall
+from quorate.gateway.routing.negotiation import accept_header, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import positions, problems
 from quorate.gateway.schema.positions import ClusterPosition

@@ -23,7 +23,7 @@ from quorate.gateway import time_slices
 from quorate.gateway.access.redaction import has_harmless_labels, hides_content
 from quorate.gateway.access.roles import MONITOR
 from quorate.gateway.resources.catalogue import RESOURCES
-from quorate.gateway.routing.calls import accept_header
+from quorate.gateway.routing.negotiation import accept_header
 from quorate.gateway.routing.resource import ALL_QUEUES, stream
 from quorate.gateway.schema.metrics import counter, counters, gauge, gauges
 from quorate.gateway.server.installation import Installation

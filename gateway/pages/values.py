@@ -14,7 +14,8 @@ from quorate.base.errors import QuorateError
 from quorate.cluster.state_machine.uploads.queries import Chunk, GetChunk
 from quorate.gateway.resources.tasks import TASK_ID
 from quorate.gateway.resources.uploads import READERS, STEP, read_large, read_unless_large
-from quorate.gateway.routing.calls import HttpCall, accept_header, weight
+from quorate.gateway.routing.calls import HttpCall
+from quorate.gateway.routing.negotiation import accept_header, weight
 from quorate.gateway.routing.resource import OWN_QUEUES, stream
 from quorate.gateway.schema import problems, queries
 from quorate.gateway.schema.outcomes import read_headers

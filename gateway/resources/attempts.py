@@ -298,7 +298,7 @@ def _batch_of(body: Body) -> CompleteBatch:
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=BodyParser(COMPLETION, _result_of, stored=RESULT.name, takes_large=True),
+    body=BodyParser(COMPLETION, _result_of, payload_field=RESULT.name, takes_large=True),
     problems=[*LEASE_PROBLEMS, "upload_unknown", "cluster_full"],
 )
 async def complete(call: Call, task_id: str, completion: _Completion) -> Reply[types.Settled]:
@@ -373,7 +373,7 @@ async def release(call: Call, task_id: str, body: FieldValues) -> Reply[types.Se
     scope=OWN_QUEUES,
     retry=RetrySafety.ALWAYS,
     is_audited=False,
-    body=BodyParser(REPORT, _progress_of, stored=PROGRESS.name),
+    body=BodyParser(REPORT, _progress_of, payload_field=PROGRESS.name),
     problems=[*LEASE_PROBLEMS, "cluster_full"],
 )
 async def progress(

@@ -87,7 +87,7 @@ def _key_of(new: NewTask, message_id: str) -> Idempotency:
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
     is_audited=True,
-    body=BodyParser(MESSAGE, _message_of, stored=DATA.name, uses_rules=True),
+    body=BodyParser(MESSAGE, _message_of, payload_field=DATA.name, uses_rules=True),
     statuses=[201, 200],
     problems=[
         *("id_conflict", "steps_full", "cluster_full", "queue_full", "idempotency_full"),

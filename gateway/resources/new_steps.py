@@ -331,4 +331,4 @@ def _child_tasks(children: list[tuple[int, _Child]], body: Body) -> tuple[NewTas
     )
 
 
-ADDING = BodyParser(_NEW_STEPS, _adding_of, many=STEPS.name)
+ADDING = BodyParser(_NEW_STEPS, _adding_of, batch_field=STEPS.name)

@@ -286,7 +286,7 @@ def _signal_of(body: Body) -> _Signal:
     retry=RetrySafety.IF_NAMED,
     is_audited=True,
     inner_key=path_name(check_signal_name),
-    body=BodyParser(SIGNAL, _signal_of, stored=DATA.name),
+    body=BodyParser(SIGNAL, _signal_of, payload_field=DATA.name),
     statuses=[201, 200],
     problems=[
         "task_unknown",

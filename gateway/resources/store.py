@@ -149,7 +149,7 @@ def _put_of(body: Body) -> _Put:
     retry=RetrySafety.IF_NAMED,
     is_audited=False,
     inner_key=KEY,
-    body=BodyParser(PUT, _put_of, stored=VALUE.name),
+    body=BodyParser(PUT, _put_of, payload_field=VALUE.name),
     problems=["cluster_full"],
 )
 async def put_key(call: Call, bucket: str, key: str, put: _Put) -> Reply[types.KeyWritten]:

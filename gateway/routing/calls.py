@@ -3,23 +3,29 @@
 An HTTP request and a frame on a WebSocket become the same call of the same handler, so each
 operation is written once.
 
-Over HTTP, the Accept header selects the format of the response (RFC 9110, §12.5.1). A frame has all
-parameters in one map; the route determines which of them belong to path, query and body.
+Over HTTP, `negotiation.py` selects the formats. A frame has all parameters in one map; the route
+determines which of them belong to path, query and body.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from aiohttp import web
 from msgspec import Struct
 
 from quorate.gateway.access.permits import renewed_caller
-from quorate.gateway.schema.bulk import LINES, decode_bulk
+from quorate.gateway.routing.negotiation import (
+    BODY_FORMATS,
+    accept_header,
+    accepted_format,
+    media_of,
+)
+from quorate.gateway.schema.bulk import decode_bulk
 from quorate.gateway.schema.problems import FieldError, Problem, invalid, too_large
 from quorate.gateway.schema.responses import Reply
 from quorate.gateway.server.bodies import HEAD_BYTES, Reader, bodies
@@ -43,16 +49,11 @@ T_co = TypeVar("T_co", covariant=True)
 
 # The size limit of each body except batches. Whitespace and escapes in JSON do not count.
 CONTENT_BYTES_MAX = 2 << 20
-# Python's parser of media types takes a tenth of a second for a header of 8 KiB.
-MEDIA_CHARACTERS_MAX = 256
-PARAMETERS_MAX = 1_000  # A call's query with more parameters is refused unread.
+PARAMETERS_MAX = 1_000  # In a call's query. The options of a frame count too.
 # A batch with more tasks is parsed on the thread, however few bytes it has. If its tasks all
 # differ, parsing it would hold the event loop for more than 10 ms.
 INLINE_TASKS_MAX = 250
 
-FORM = "application/x-www-form-urlencoded"  # What `curl -d` sends by default.
-# The format of each object in a body, by the body's media type.
-_BODY_FORMATS = {LINES: Format.JSON} | {format_.value: format_ for format_ in Format}
 _MSGPACK = Format.MSGPACK
 
 
@@ -74,8 +75,8 @@ class BodyParser(Generic[T_co]):
     shape: Shape
     parse: Callable[[Body], T_co]
     # For a batch, the field with the list of tasks or steps. It may be larger than other bodies.
-    many: str | None = None
-    stored: str | None = None  # The field that becomes a payload: see `decode`.
+    batch_field: str | None = None
+    payload_field: str | None = None  # The field that becomes a payload: see `decode`.
     takes_large: bool = False  # Whether that field is replaced by an upload if it is large.
     is_slow: bool = False  # If true, even a small body is parsed on the thread.
     # If true, an omitted body is parsed as an empty object, even if the shape does not allow one.
@@ -87,7 +88,7 @@ class BodyParser(Generic[T_co]):
     @property
     def takes_lines(self) -> bool:
         """Whether the body may have one item per line, because it has no other field."""
-        return self.many is not None and len(self.shape.fields) == 1
+        return self.batch_field is not None and len(self.shape.fields) == 1
 
 
 class Call(ABC):
@@ -106,7 +107,7 @@ class Call(ABC):
         """The query parameters; every value is a string.
 
         Raises:
-            Problem: 422 naming the parameters given twice.
+            Problem: 422 if there are too many parameters, or naming those given twice.
         """
 
     @abstractmethod
@@ -150,17 +151,20 @@ class HttpCall(Call):
         if not self._request.query_string:
             return {}
         query = self._request.query
-        repeated = sorted({name for name in query if len(query.getall(name)) > 1})
+        if len(query) > PARAMETERS_MAX:
+            raise _too_many_parameters(len(query))
+        counts = Counter(name for name, _ in query.items())  # `keys` may omit the repetitions.
+        repeated = sorted(name for name, count in counts.items() if count > 1)
         if repeated:
             raise invalid([FieldError(name[:64], "is given more than once") for name in repeated])
         return query
 
     async def parse(self, parser: BodyParser[T]) -> T:
-        parse, many = parser.parse, parser.many
+        parse, field = parser.parse, parser.batch_field
         may_be_omitted = parser.reads_empty or parser.shape.allows_empty
         if may_be_omitted and not self._request.can_read_body:
             return parse(Body({}, Format.JSON, self))  # Content-Type does not matter then.
-        media = _media_of(self._request, takes_lines=parser.takes_lines)
+        media = media_of(self._request, takes_lines=parser.takes_lines)
         with bodies.reading(self._request) as reader:
             if parser.takes_large:
                 content = await reader.head()
@@ -170,20 +174,20 @@ class HttpCall(Call):
                 content = await reader.content()
             renewed_caller()  # A body can take minutes to arrive.
             if not content and may_be_omitted:
-                return parse(Body({}, _BODY_FORMATS[media], self))
+                return parse(Body({}, BODY_FORMATS[media], self))
             if len(content) > INLINE_BYTES_MAX or parser.is_slow:
                 return await run_on_thread(self._parse_content, content, media, parser)
             body = self._body_of(content, media, parser)
-            return await run_on_thread(parse, body) if _is_long(body, many) else parse(body)
+            return await run_on_thread(parse, body) if _is_long(body, field) else parse(body)
 
     async def _without_large(
         self, head: bytes, reader: Reader, media: str, parser: BodyParser[T]
     ) -> bytes:
         """Upload the large field while the body arrives, and return the rest of the body."""
-        assert parser.stored is not None, "only a stored field can be large"
+        assert parser.payload_field is not None, "only a payload can be large"
         task_id = normalized(self.path.get("id", ""))
         self.upload = RequestUpload(
-            self.service, parser.stored, _BODY_FORMATS[media], result_of=task_id
+            self.service, parser.payload_field, BODY_FORMATS[media], result_of=task_id
         )
         unread = [head]
 
@@ -207,7 +211,7 @@ class HttpCall(Call):
             raise Problem("undecodable", str(error)) from None
         if self.upload is not None and self.upload.ticket and isinstance(value, dict):
             value[UPLOAD.name] = self.upload.ticket
-        return Body(value, _BODY_FORMATS[media], self)
+        return Body(value, BODY_FORMATS[media], self)
 
 
 # Sends a reply itself, in the accepted format if it can. It returns None if it has not.
@@ -220,7 +224,7 @@ async def exchange(
     request: web.Request, handler: Handler, service: Service, streaming: Streaming | None
 ) -> web.StreamResponse:
     """Run *handler* for *request*, after checking that the client accepts one of our formats."""
-    accepted = _accepted(accept_header(request))
+    accepted = accepted_format(accept_header(request))
     call = HttpCall(service, request)
     try:
         reply = await run_handler(handler, call)
@@ -237,20 +241,15 @@ async def exchange(
     )
 
 
-def formats_of(request: web.Request) -> tuple[Format, Format]:
-    """The formats of the body and the response, for a request that `exchange` has served."""
-    return _BODY_FORMATS[_media_of(request, takes_lines=False)], _accepted(accept_header(request))
-
-
-def _is_long(body: Body, many: str | None) -> bool:
+def _is_long(body: Body, field: str | None) -> bool:
     """Whether *body* is a batch with too many tasks to be parsed on the event loop."""
-    tasks = body.value.get(many) if many is not None and isinstance(body.value, dict) else None
+    tasks = body.value.get(field) if field is not None and isinstance(body.value, dict) else None
     return isinstance(tasks, list) and len(tasks) > INLINE_TASKS_MAX
 
 
 def _decoded(content: bytes, media: str, parser: BodyParser[T]) -> object:
-    if parser.many is not None:
-        return decode_bulk(content, media, parser.many)
+    if parser.batch_field is not None:
+        return decode_bulk(content, media, parser.batch_field)
     # Check the size first: decoding five million empty lists would block the event loop. Decoding
     # on another thread would not prevent that.
     if len(content) > CONTENT_BYTES_MAX and (
@@ -258,77 +257,11 @@ def _decoded(content: bytes, media: str, parser: BodyParser[T]) -> object:
     ):
         raise too_large(CONTENT_BYTES_MAX)
     try:
-        return decode(content, _BODY_FORMATS[media], stored=parser.stored)
+        return decode(content, BODY_FORMATS[media], stored=parser.payload_field)
     except Undecodable:
         if parser.decode_refused is None or media != Format.JSON:
             raise
     return parser.decode_refused(content)
-
-
-def accept_header(request: web.Request) -> str:
-    """The Accept header, or "". Several lines are joined, and cut to the length of one."""
-    return listed(request.headers, "Accept")
-
-
-def weight(header: str, media: str) -> float:
-    """The weight of *media* in an Accept *header*; the most specific matching range decides."""
-    ranges = (media, f"{media.partition('/')[0]}/*", "*/*")
-    weights: dict[str, float] = {}
-    for media_range in header.split(","):
-        name, *parameters = (part.strip().lower() for part in media_range.split(";"))
-        if name in ranges:
-            weights[name] = _quality(parameters)
-    return next((weights[name] for name in ranges if name in weights), 0.0)
-
-
-def _quality(parameters: list[str]) -> float:
-    for parameter in parameters:
-        name, _, value = parameter.partition("=")
-        if name.strip() == "q":
-            try:
-                return min(max(float(value), 0.0), 1.0)
-            except ValueError:
-                return 0.0
-    return 1.0
-
-
-@lru_cache(maxsize=16)  # Clients send only a few different `Accept` values.
-def _accepted(header: str) -> Format:
-    """The format with the highest weight in Accept; JSON if all are equal."""
-    if not header.strip():
-        return Format.JSON
-    weights = {format_: weight(header, format_) for format_ in Format}
-    best = max(Format, key=lambda format_: weights[format_])
-    if weights[best] > 0:
-        return best
-    served = " nor ".join(Format)
-    raise Problem("not_acceptable", f"Accept: {header[:100]!r} matches neither {served}")
-
-
-def _media_of(request: web.Request, *, takes_lines: bool) -> str:
-    """The media type of the body; JSON if there is no Content-Type."""
-    coding = request.headers.get("Content-Encoding", "identity").strip().lower()
-    if coding != "identity":
-        raise Problem(
-            "unsupported_media_type",
-            f"Content-Encoding {coding[:64]!r} is not supported: send the body uncompressed",
-        )
-    header = request.headers.get("Content-Type", "").strip()
-    if not header or header == Format.JSON:
-        return Format.JSON
-    if len(header) > MEDIA_CHARACTERS_MAX:
-        detail = f"Content-Type has {len(header):,} characters, the limit is {MEDIA_CHARACTERS_MAX}"
-        raise Problem("unsupported_media_type", detail)
-    charset = (request.charset or "utf-8").lower()
-    supported = (*Format, LINES) if takes_lines else tuple(Format)
-    if request.content_type in supported and charset in ("utf-8", "utf8"):
-        return request.content_type
-    hint = f"; send the header Content-Type: {Format.JSON}" if request.content_type == FORM else ""
-    raise Problem(
-        "unsupported_media_type",
-        f"Content-Type {header[:100]!r} is not one of {', '.join(supported)}, in UTF-8{hint}",
-        headers={"Accept": ", ".join(supported)},
-    )
 
 
 class FrameCall(Call):
@@ -339,21 +272,27 @@ class FrameCall(Call):
     query: Mapping[str, object]
 
     def __init__(
-        self, service: Service, route: Route, called: CallFrame, buffer: SendBuffer, is_large: bool
+        self,
+        service: Service,
+        route: Route,
+        called: CallFrame,
+        buffer: SendBuffer,
+        *,
+        is_large: bool,
     ) -> None:
         """Separate the frame's parameters into path, query, body and headers.
 
-        *buffer* sends frames on the call's connection.
+        This removes the path's parameters from `called.fields`, so that a large body need not be
+        copied. *buffer* sends frames on the call's connection.
 
         Raises:
-            Problem: 422 naming each path or query parameter that is missing or has a wrong type.
+            Problem: 422 if there are too many parameters, or naming each missing or invalid one.
         """
         fields = called.fields
         has_body = route.body is not None
         count = len(called.extras) + (0 if has_body else len(fields))
         if count > PARAMETERS_MAX:
-            message = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
-            raise invalid([FieldError("", message)])
+            raise _too_many_parameters(count)
         errors: list[FieldError] = []
         path = {}
         for name in route.path_names:
@@ -374,7 +313,8 @@ class FrameCall(Call):
 
     async def parse(self, parser: BodyParser[T]) -> T:
         body = Body(self._body, _MSGPACK, self)
-        if self._is_large or parser.is_slow or (parser.many and _is_long(body, parser.many)):
+        field = parser.batch_field
+        if self._is_large or parser.is_slow or (field and _is_long(body, field)):
             return await run_on_thread(parser.parse, body)
         return parser.parse(body)
 
@@ -386,6 +326,11 @@ def headers_of(extras: Mapping[str, object]) -> dict[str, str]:
         for name, value in extras.items()
         if type(value) is str and name in HEADERS
     }
+
+
+def _too_many_parameters(count: int) -> Problem:
+    message = f"the call has {count:,} parameters, the limit is {PARAMETERS_MAX:,}"
+    return invalid([FieldError("", message)])
 
 
 def _texts(query: Mapping[str, object], errors: list[FieldError]) -> dict[str, str]:

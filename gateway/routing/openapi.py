@@ -207,11 +207,11 @@ def _body(parser: BodyParser[Any]) -> Schema:
     media = [*Format, LINES] if parser.takes_lines else [*Format]
     limit = (
         f"{BODY_BYTES_MAX >> 20} MiB and {VALUES_MAX:,} values at most."
-        if parser.many is not None
+        if parser.batch_field is not None
         else f"{CONTENT_BYTES_MAX >> 20} MiB at most, not counting whitespace and escapes in JSON."
     )
     if parser.takes_large:
-        limit += f" Besides, `{parser.stored}` may have {LARGE_BYTES_MAX >> 20} MiB."
+        limit += f" Besides, `{parser.payload_field}` may have {LARGE_BYTES_MAX >> 20} MiB."
     return {
         "required": not parser.shape.allows_empty,
         "description": limit,

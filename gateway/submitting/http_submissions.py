@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.tasks.commands import SubmittedTask
 from quorate.gateway import time_slices
 from quorate.gateway.access.permits import Permit, set_permit
 from quorate.gateway.responses.tasks import serialize_task
-from quorate.gateway.routing.calls import formats_of
+from quorate.gateway.routing import negotiation
 from quorate.gateway.schema import problems
 from quorate.gateway.schema.outcomes import INDEX
 from quorate.gateway.schema.problems import Problem
@@ -72,7 +72,8 @@ class HttpSubmissions:
         connection, preferences = request.protocol, listed(request.headers, "prefer")
         if preferences not in ("", MINIMAL) or not isinstance(connection, ShortcutConnection):
             return
-        body_format, accepted = formats_of(request)
+        body_format = negotiation.BODY_FORMATS[negotiation.media_of(request, takes_lines=False)]
+        accepted = negotiation.accepted_format(negotiation.accept_header(request))
         applied = {"Preference-Applied": MINIMAL} if preferences else {}
         lines = header_lines({**applied, "Content-Type": accepted})
         token = None if permit is None else request.headers["Authorization"]

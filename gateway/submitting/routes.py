@@ -115,7 +115,7 @@ async def _run_in_span(spans: Spans, handler: Handler, call: Call) -> Reply[Any]
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_NAMED,
     is_audited=False,
-    body=BodyParser(SUBMISSION, _task_of, stored="data", takes_large=True, uses_rules=True),
+    body=BodyParser(SUBMISSION, _task_of, payload_field="data", takes_large=True, uses_rules=True),
     statuses=[201, 200],
     problems=_SUBMISSION_PROBLEMS,
     request_headers=[_KEY_HEADER, _PREFER],
@@ -140,7 +140,9 @@ async def submit(call: Call, new: NewTask) -> Reply[types.SubmittedTask]:
     scope=OWN_QUEUES,
     retry=RetrySafety.IF_ALL_NAMED,
     is_audited=False,
-    body=BodyParser(submissions.BATCH, _tasks_of, many=submissions.TASKS.name, uses_rules=True),
+    body=BodyParser(
+        submissions.BATCH, _tasks_of, batch_field=submissions.TASKS.name, uses_rules=True
+    ),
     statuses=[201],
     problems=_SUBMISSION_PROBLEMS,
     wrapper=_traced,

@@ -52,6 +52,7 @@ LIMITS = {
     },
     "HTTP requests": {
         "characters in a URL": "protocol.wire.headers:HEADER_CHARACTERS_MAX",
+        "query parameters in a URL": "gateway.routing.calls:PARAMETERS_MAX",
         "tasks in a batch request": "base.values.constants:BATCH_TASKS_MAX",
         "values in a batch request, including nested ones": "gateway.schema.bulk:VALUES_MAX",
         "dependencies in one request": "gateway.submitting.submissions:REQUEST_DEPENDENCIES_MAX",

@@ -139,6 +139,7 @@ async def test_a_compressed_body_is_not_unfolded(http: aiohttp.ClientSession) ->
         ("application/msgpack", MSGPACK),
         ("application/json;q=0.5, application/msgpack", MSGPACK),
         ("application/msgpack;q=0, */*", JSON),
+        ("application/json;q=nan, application/msgpack", MSGPACK),
         ("application/json; q=0.1 , application/msgpack ; q=0.9", MSGPACK),
     ],
 )
