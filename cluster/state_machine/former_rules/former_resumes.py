@@ -21,13 +21,25 @@ def obstacle(task: Task, start: Step | None, command: Retry) -> str | None:
 
 
 def lost_steps(state: State, steps: Steps, start: Step | None, *, goes_forward: bool) -> list[Step]:
-    """Like `step_losses.resumed_steps`, for these rules and for retries that are no resumes."""
+    """Like `step_losses.resumed_steps`, for old resumes and for the retries that they replaced."""
     if start is not None and goes_forward:
         return step_losses.unfinished_steps(steps, start)
     lost = step_losses.lost_steps(steps, start, is_resume=steps.is_resume)
     if steps.is_resume and start is None and state.machine_version >= KEPT_CANCEL_FROM:
         return step_losses.spare_cancel(lost)
     return lost
+
+
+def overrides_cancel(task: Task, from_step: str | None) -> bool:
+    """Whether a resume may do the work of a failed workflow that somebody has cancelled."""
+    steps = steps_of(task)
+    if steps is None or not compensations.has_failed_after_cancel(task):
+        return False
+    if from_step is not None:
+        return True
+    lost = step_losses.spare_cancel(step_losses.lost_steps(steps, None))
+    # A child is also cancelled when its parent fails, and must then go on.
+    return not task.spec.is_child and steps.by_name[CANCEL] in lost
 
 
 def _forward_obstacle(task: Task, start: Step) -> str | None:

@@ -15,6 +15,7 @@ from quorate.base.values.rule_versions import (
     KEPT_CANCEL_FROM,
     SAFE_RESUME_FROM,
 )
+from quorate.cluster.state_machine.former_rules import former_resumes
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import Operation
@@ -79,7 +80,7 @@ def plan(
     elif is_undone:
         is_cancelled = rules >= KEPT_CANCEL_FROM and compensations.has_failed_after_cancel(task)
     else:
-        overrides = compensations.overrides_cancel(task, retry.from_step)
+        overrides = former_resumes.overrides_cancel(task, retry.from_step)
         is_cancelled = rules >= KEPT_CANCEL_FROM and overrides
     if is_cancelled or is_undone:
         return "cancelled" if is_cancelled else "compensated"

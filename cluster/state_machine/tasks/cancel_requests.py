@@ -56,7 +56,6 @@ from quorate.cluster.state_machine.workflows.steps import (
     family,
     reopening,
     resumable_children,
-    step_losses,
     step_retries,
     steps,
 )
@@ -138,7 +137,7 @@ def report(state: State, parent: Task, child_id: str, child: Task | None) -> Non
     )
     dependencies.copy_ending(state, parent, step, ending)
     if child is not None:
-        step.stake = max(step.stake, step_losses.stake_of(child))
+        step.stake = max(step.stake, resumable_children.stake_of(child))
     steps.announce(state, parent, step)
 
 

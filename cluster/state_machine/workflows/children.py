@@ -145,7 +145,7 @@ def _attach(state: State, parent: Task, step: Step, child: Task | None) -> list[
         return []
     resumable_children.set_resumable(state, parent, parent_steps, step.name, None)
     is_safe = step_losses.is_safe_resume(state, parent_steps)
-    if child and (step_losses.can_resume(child) or not is_safe):
+    if child and (resumable_children.can_resume(child) or not is_safe):
         return [child]
     step.fate = WITHDRAWN
     state.of(KeptChildren).released.append(Release(step.task_id, parent.id, action=REPORTS))

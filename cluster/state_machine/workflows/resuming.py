@@ -67,6 +67,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     resumable_children,
     step_losses,
     step_retries,
+    step_roles,
     steps,
     warning_texts,
 )
@@ -163,13 +164,13 @@ def _plan_safely(
     reruns_gone: bool,
 ) -> None:
     """Add the *child* of the step *new* to *result*. Whatever becomes of it, it keeps its id."""
-    has_run = earlier.stake or (child is not None and step_losses.stake_of(child))
+    has_run = earlier.stake or (child is not None and resumable_children.stake_of(child))
     if child is None and earlier.stake == UNWANTED:
         result.resumed[new.name] = None
     elif child is None and has_run and (earlier.stake == ERASURE_AT_STAKE or not reruns_gone):
         erased = ", and a descendant of it was erased" * (earlier.stake == ERASURE_AT_STAKE)
         result.stops.append(Stop(new, earlier.task_id, _GONE + erased))
-    elif child is not None and not step_losses.can_resume(child):
+    elif child is not None and not resumable_children.can_resume(child):
         result.resumed[new.name] = child
     elif child is None or not (has_run or _is_alike(child, earlier, new, submitted)):
         result.ids[new.name] = earlier.task_id
@@ -285,7 +286,7 @@ def child_ended(state: State, parent: Task, step: Step, child: Task) -> None:
         if parent_steps.resumable:
             resumable_children.set_resumable(state, parent, parent_steps, step.name, None)
         return
-    step.stake = max(step.stake, step_losses.stake_of(child))
+    step.stake = max(step.stake, resumable_children.stake_of(child))
     is_resumable = step.name in (parent_steps.resumable or ())
     # Such a child obeys a cancel from before the resume. A person's own cancel is noted already.
     is_overridden = is_resumable and step_losses.is_safe_resume(state, parent_steps)
@@ -344,7 +345,7 @@ def _with_anew_advice(state: State, child: Task | None, stake: int, reason: str)
         if cancel is not None and cancel.position <= child_steps.horizon:
             cause += ". To go on without it, retry it by its id: it stays cancelled"
         return cause
-    count = step_losses.completed_work(child_steps.by_name.values())
+    count = step_roles.completed_work(child_steps.by_name.values())
     below = ", and those of its children" if child_steps.children else ""
     work = f"{count:,} completed {'step' if count == 1 else 'steps'}{below}"
     return cause + _REPEATS + work

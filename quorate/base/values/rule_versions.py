@@ -291,7 +291,7 @@ TIMEOUTS_PREFETCHED_FROM: Final = 10
 # A resume guesses nothing, and keeps each key and id that nobody has asked to change:
 # - By id, it always replays, and runs a child that is gone under its old id (`resuming.py`).
 # - It keeps a person's cancel, unless it names a step (`compensations.resume_obstacle`).
-# - If it goes back, the other failed steps keep their keys (`step_losses.kept_keys`).
+# - If it goes back, the other failed steps keep their keys (`step_keys.kept_keys`).
 SAFE_RESUME_FROM: Final = 11
 # A failed task accepts a cancel, and a person's cancel reaches the failed descendants
 # (`tasks/cancel_requests.py`).

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -20,6 +21,7 @@ COPIES_BYTES_MAX: Final = 256 << 20  # In a worker, of the data of a run's unend
 ANCESTORS_MAX: Final = 32
 BATCH_STEPS_MAX: Final = 1_000  # In one command, and on one page.
 DEPENDENCIES_MAX: Final = 10_000
+_NAMED_MAX: Final = 10  # The most steps that one message names.
 SIGNAL_IDS_MAX: Final = 1_000  # A task remembers the ids of this many signals.
 SETTLED_MAX: Final = 50  # The steps that one resume can settle in each way.
 ANEW_MAX: Final = 1_000  # The children that the retries of a workflow can name to start anew.
@@ -54,6 +56,7 @@ TIMEOUT_PREFIX: Final = "timeout:"  # Of a sleep that limits the wait for a sign
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
 PATCH_PREFIX: Final = "patch:"  # Of the saved result of `context.patched`.
 NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
+SKIPPED_PREFIX: Final = "skipped:"  # Such a step says that no run needs to wait for earlier ones.
 REJECTION_PREFIX: Final = "invalid:"  # Of the step which saves that a signal's data do not fit.
 # The key in `StepPage.discarded` for the resumes that have gone back. Its value is a part of each
 # `step_key`. Followed by the name of a step, it has the earlier value that this step keeps.
@@ -185,3 +188,9 @@ def signal_of(step: str) -> tuple[str, int]:
     """The inverse of `signal_step`."""
     name, _, number = step.removeprefix(SIGNAL_PREFIX).rpartition("#")
     return name, int(number)
+
+
+def format_names(names: list[str], show: Callable[[str], str] = repr) -> str:
+    """List the first `_NAMED_MAX` of these step names, for a message."""
+    more = f" and {len(names) - _NAMED_MAX:,} more" if len(names) > _NAMED_MAX else ""
+    return ", ".join([show(name) for name in names[:_NAMED_MAX]]) + more

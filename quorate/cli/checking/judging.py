@@ -14,6 +14,7 @@ from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
+    REJECTION_PREFIX,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
     StepKind,
@@ -32,7 +33,7 @@ from quorate.worker.outcomes import CANCELLED, Completed, Failed, Suspended
 from quorate.worker.progress import Progress
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import Saved, is_explicit_step, is_handler_step
-from quorate.worker.steps.errors import INVALID_PREFIX, is_saved
+from quorate.worker.steps.errors import is_saved
 
 RUN_SECONDS_MAX = 30.0
 _NAMES_MAX = 3
@@ -154,7 +155,7 @@ class _Comparison:
         outcome = self._run.outcome
         yield from self._dropped_fields()
         for name, step in self._run.steps.added.items():
-            if name.startswith(INVALID_PREFIX):  # All that follows is a consequence.
+            if name.startswith(REJECTION_PREFIX):  # All that follows is a consequence.
                 yield Finding("misfit", f"would reject a saved signal: {step['error']}")
                 return
         if (unpatched := self._unpatched()) is not None:

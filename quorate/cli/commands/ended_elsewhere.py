@@ -37,7 +37,7 @@ from quorate.cluster.state_machine.records.steps import Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.uploads.queries import read_whole
-from quorate.cluster.state_machine.workflows.steps import compensations, step_losses
+from quorate.cluster.state_machine.workflows.steps import compensations, step_roles
 from quorate.protocol import types
 from quorate.protocol.wire.encoding import decode_stored
 from quorate.protocol.wire.timestamps import format_ms
@@ -230,7 +230,7 @@ async def list_further_along(client: Client, state: State, twins: Twins, tasks: 
         line = describe(state, task, twins.ids.get(task.id))
         is_active = page["status"] not in FINAL and _restart_lead(task, page) >= 0
         is_compensating = compensations.ends_with_compensation(steps)
-        if is_compensating and any(map(step_losses.undoes, extra)):
+        if is_compensating and any(map(step_roles.undoes, extra)):
             if is_active:
                 undone.append((task_id, line))
         elif names := [step.name for step in extra]:

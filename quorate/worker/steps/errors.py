@@ -9,8 +9,6 @@ from typing import Any
 from quorate.base.errors import QuorateError
 from quorate.base.values.frozen_texts import StepFailure
 
-INVALID_PREFIX = "invalid:"  # Of the failed step that stands for an `InvalidSignal`.
-
 # Where to start over. A step that stays would give the bank the key of a refunded charge again.
 _FIRST_UNDONE = "the first step that was undone, or an earlier one that made any undone step's key"
 

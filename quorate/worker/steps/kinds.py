@@ -15,14 +15,14 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from quorate.base.values.frozen_texts import REJECTED
-from quorate.base.values.step_values import CLEANUP, SIGNAL_PREFIX, signal_step
+from quorate.base.values.step_values import CLEANUP, REJECTION_PREFIX, SIGNAL_PREFIX, signal_step
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.results import ANYTHING, ResultType
 from quorate.conversion.step_results import Lost
 from quorate.worker.context import NotStarted
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import SUFFIX_SEPARATOR, Saved
-from quorate.worker.steps.errors import INVALID_PREFIX, InvalidSignal, SignalTimeout, StepFailed
+from quorate.worker.steps.errors import InvalidSignal, SignalTimeout, StepFailed
 from quorate.worker.steps.step import Step
 
 if TYPE_CHECKING:
@@ -309,7 +309,7 @@ class Signal(Part):
     @property
     def _rejection(self) -> str:
         """The name of the failed step that is saved if the signal does not fit."""
-        return INVALID_PREFIX + self.name.removeprefix(SIGNAL_PREFIX)
+        return REJECTION_PREFIX + self.name.removeprefix(SIGNAL_PREFIX)
 
     def _read(self, replay: Replay) -> None:
         # A saved rejection holds even if the data fit now, because the handler has reacted to it.

@@ -273,7 +273,7 @@ def _sleeps_not_cancelled(original: Any, state: Any, task: Any, step: Any, *how:
         original(state, task, step, *how)
 
 
-@bug_in(step_losses, "_is_lost", "retries-start-over", "a retry keeps the completed steps")
+@bug_in(step_losses, "is_lost", "retries-start-over", "a retry keeps the completed steps")
 def _retries_start_over(original: Any, step: Any, *rest: Any) -> Any:
     return step.kind is StepKind.FUNCTION or original(step, *rest)
 

@@ -13,7 +13,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     erased_children,
     reopening,
     step_counts,
-    step_losses,
+    step_keys,
     step_traces,
     steps,
 )
@@ -65,5 +65,5 @@ def _stops_hold_siblings(*_args: Any) -> dict[str, None]:
 
 @bug_in(step_traces, "_may_have_had_effect", "kept-keys-untraced", "a kept key leaves a trace")
 def _kept_keys_untraced(original: Any, state: Any, task: Any, record: Any, step: Any) -> bool:
-    has_raised = step_losses.needs_new_key(task, step, keeps_keys=False)
+    has_raised = step_keys.needs_new_key(task, step, keeps_keys=False)
     return not has_raised and original(state, task, record, step)

@@ -14,6 +14,8 @@ from quorate.cluster.state_machine.workflows.records import KeptChildren
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     later_signals,
+    resumable_children,
+    step_keys,
     step_losses,
     step_retries,
     steps,
@@ -23,7 +25,7 @@ from tests.workloads.workflows.bugs import bug_in, skip_bug
 # Keys and ids.
 
 
-@bug_in(step_losses, "kept_keys", "sibling-keys-change", "a failed sibling keeps its key", "sagas")
+@bug_in(step_keys, "kept_keys", "sibling-keys-change", "a failed sibling keeps its key", "sagas")
 def _sibling_keys_change(*_args: Any) -> dict[str, None]:
     return {}
 
@@ -70,7 +72,13 @@ def _dead_cancels_lost(original: Any, state: Any, task: Any) -> Any:
     return (task.status is FAILED and compensations.owes_steps(task)) or original(state, task)
 
 
-@bug_in(step_losses, "can_resume", "cancelled-children-run", "a cancelled child stays so", "trees")
+@bug_in(
+    resumable_children,
+    "can_resume",
+    "cancelled-children-run",
+    "a cancelled child stays so",
+    "trees",
+)
 def _cancelled_children_run(_original: Any, child: Any) -> bool:
     return child.status in retries.RETRYABLE
 

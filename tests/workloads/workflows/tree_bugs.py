@@ -15,7 +15,6 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows import adding, resuming, runs
 from quorate.cluster.state_machine.workflows.steps import (
     resumable_children,
-    step_losses,
     step_output,
     step_retries,
     step_traces,
@@ -87,7 +86,7 @@ skip_bug(step_retries, "discard_unseen", "late-ends-shown", "no run sees the end
 skip_bug(step_output, "replace_children", "replaced-children-emit", "a new child has new values")
 
 
-@bug_in(step_losses, "stake_of", "children-start-over", "a retry resumes children")
+@bug_in(resumable_children, "stake_of", "children-start-over", "a retry resumes children")
 def _children_start_over(*_args: Any) -> int:
     return NO_STAKE
 

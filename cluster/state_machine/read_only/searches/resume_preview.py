@@ -42,8 +42,11 @@ from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     dependencies,
     later_signals,
+    resumable_children,
     settling,
+    step_keys,
     step_losses,
+    step_roles,
 )
 from quorate.cluster.state_machine.workflows.steps.child_retries import Path, Relatives
 
@@ -227,14 +230,14 @@ def _candidate(
     steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
     settlement = settling.plan(task, retry)
     lost = [step for step in retries.lost_steps(task, retry) if step not in settlement.given]
-    kept = step_losses.kept_keys(steps, start) if start and not retry.goes_forward else None
+    kept = step_keys.kept_keys(steps, start) if start and not retry.goes_forward else None
     renewed = [step for step in lost if kept is not None and step.name not in kept]
     checked = retries.check(state, relatives, task, retry) if left_out else None
     has_cancel = step_losses.is_called_off(task) or retries.keeps_cancel(relatives, task, retry)
     keeps_cancel = CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost
     forward = compensations.forward_step(task)
     has_run = task.run is not None and task.run.deliveries > 0
-    used = [step.created_ms for step in lost if step_losses.is_work(step) and step not in renewed]
+    used = [step.created_ms for step in lost if step_roles.is_work(step) and step not in renewed]
     first_ms = min(used, default=state.now.wall_ms) if task.spec.has_steps else task.created.wall_ms
     settled = [*settlement.given, *settlement.passed]
     return Candidate(
@@ -261,7 +264,7 @@ def _candidate(
 
 
 def _settled(task: Task, settlement: settling.Settlement) -> Settled:
-    given, passed, accepted = [tuple(map(settling.name_of, named)) for named in settlement]
+    given, passed, accepted = [tuple(map(step_roles.name_of, named)) for named in settlement]
     rerun = [step for step in settlement.accepted if step not in settlement.given]
     known = (steps_of(task) or Steps(0)).by_name.values() if given else ()
     is_encrypted = any(KEY_SEPARATOR in (step.inputs or "") for step in known)
@@ -285,7 +288,7 @@ def _lists(
         "again": [step.name for step in own if step in gone and step.name not in skipped],
         "stay": [step.name for step in own if step not in gone and step.name not in begun],
         "new_keys": [
-            step.name for step in filter(step_losses.is_work, renewed) if step.name not in skipped
+            step.name for step in filter(step_roles.is_work, renewed) if step.name not in skipped
         ],
         "compensations": [name for name, is_completed in begun.items() if is_completed],
         "unfinished": [name for name, is_completed in begun.items() if not is_completed],
@@ -299,7 +302,7 @@ def _is_of_handler(step: Step) -> bool:
     if step.name.startswith(TIMEOUT_PREFIX):  # It matters only if it has passed.
         return step.status is _COMPLETED
     is_wait = step.kind is StepKind.SLEEP and not step.name.startswith(TIMER_PREFIX)
-    return is_wait or step_losses.is_work(step)
+    return is_wait or step_roles.is_work(step)
 
 
 def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Relative]:
@@ -327,7 +330,7 @@ def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Re
 
 
 def _described(one: Relative, task: Task) -> Relative:
-    goes_on = one.step is None or step_losses.can_resume(task) or not task.status.is_final
+    goes_on = one.step is None or resumable_children.can_resume(task) or not task.status.is_final
     return one._replace(
         action="stay" if one.action == "resume" and not goes_on else one.action,
         status=task.status,
@@ -341,7 +344,7 @@ def _below(above: Relative, task: Task) -> Iterator[Relative]:
     if above.action == "stay":
         return
     renewed = list((steps_of(task) or Steps(0)).by_name.values()) * (above.action == "replace")
-    lost = step_losses.resumed_steps(task, None, goes_forward=False)
+    lost = step_losses.lost_going_on(task)
     for one in _relatives(task, lost, renewed):
         if one.step is not None:
             yield one._replace(step=f"{above.step}/{one.step}")

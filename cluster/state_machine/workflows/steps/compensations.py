@@ -28,13 +28,14 @@ from quorate.base.values.step_values import (
     TIMER_PREFIX,
     StepKind,
     StepStatus,
+    format_names,
 )
 from quorate.cluster.state_machine.model import FAILED, TaskStatus
 from quorate.cluster.state_machine.records.error_groups import step_label
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
-from quorate.cluster.state_machine.workflows.steps import step_losses
-from quorate.cluster.state_machine.workflows.steps.step_losses import undoes
+from quorate.cluster.state_machine.workflows.steps import step_losses, step_roles
+from quorate.cluster.state_machine.workflows.steps.step_roles import undoes
 
 GROUP_CHARACTERS: Final = 8
 _TIMEOUTS: Final = (TIMER_PREFIX, TIMEOUT_PREFIX)
@@ -66,17 +67,6 @@ def is_unfinished(task: Task) -> bool:
 def has_failed_after_cancel(task: Task) -> bool:
     """Whether *task* is a dead letter although the cluster has accepted a request to cancel it."""
     return task.status is FAILED and CANCEL in (steps_of(task) or Steps(0)).by_name
-
-
-def overrides_cancel(task: Task, from_step: str | None) -> bool:
-    """Whether a resume may do the work of a failed workflow that somebody has cancelled."""
-    steps = steps_of(task)
-    if steps is None or not has_failed_after_cancel(task):
-        return False
-    if from_step is not None:
-        return True
-    # A child is also cancelled when its parent fails, and must then go on.
-    return not task.spec.is_child and step_losses.withdraws_cancel(steps)
 
 
 def owes_steps(task: Task) -> bool:
@@ -117,15 +107,15 @@ def resume_obstacle(
         )
     if (reason := _forward_obstacle(task, start, past)) is None:
         return None
-    lost = step_losses.resumed_steps(task, start, goes_forward=False)
-    work = [step for step in lost if step_losses.is_work(step) and not undoes(step)]
+    lost = step_losses.lost_going_back(steps, start)
+    work = [step for step in lost if step_roles.is_work(step) and not undoes(step)]
     done = [step.name for step in work if step.status is StepStatus.COMPLETED]
     if has_begun(task) and not has_compensated(task):
         start_over = f"To finish the compensations: {command}"
     return (
         f"task {task.id} cannot go forward from {start.name!r}, because {reason}. "
         f"{_inventory(steps)} From there, --new-keys would repeat "
-        f"{step_losses.format_names(done) or 'no completed step'}, and no earlier step, even if"
+        f"{format_names(done) or 'no completed step'}, and no earlier step, even if"
         f" that was undone. {_past_advice(task, start)}{start_over}"
     )
 
@@ -159,7 +149,7 @@ def forward_command(task: Task, start: Step) -> str:
 def past_to_finish(task: Task) -> list[Step]:
     """The last steps, if they are completed compensations that have followed a failed one."""
     later: list[Step] = []
-    for step in reversed(step_losses.made_steps(steps_of(task) or Steps(0))):
+    for step in reversed(step_roles.made_steps(steps_of(task) or Steps(0))):
         if not undoes(step) or len(later) > SETTLED_MAX:
             break
         if step.status is not StepStatus.COMPLETED:
@@ -222,7 +212,7 @@ def ends_with_compensation(steps: Steps) -> bool:
             return is_last or (
                 step.compensates == AFTER_FAILURE and step.position > steps.horizon > 0
             )
-        if step_losses.is_work(step) and not step.compensates:
+        if step_roles.is_work(step) and not step.compensates:
             if step.status is not StepStatus.COMPLETED:
                 return False
             is_last = False
@@ -230,7 +220,7 @@ def ends_with_compensation(steps: Steps) -> bool:
 
 
 def _resumes_work(task: Task) -> bool:
-    return any(map(step_losses.is_work, step_losses.resumed_steps(task, None, goes_forward=False)))
+    return any(map(step_roles.is_work, step_losses.lost_going_on(task)))
 
 
 def _completed(task: Task) -> list[Step]:
@@ -250,12 +240,13 @@ def _past_advice(task: Task, start: Step | None) -> str:
 
 
 def _forward_obstacle(task: Task, start: Step, past: Sequence[Step]) -> str | None:
-    cancel = (steps_of(task) or Steps(0)).by_name.get(CANCEL)
+    steps = steps_of(task) or Steps(0)
+    cancel = steps.by_name.get(CANCEL)
     has_met_cancel = start.position >= cancel.position if cancel else task.status is not FAILED
     is_done = start.status is StepStatus.COMPLETED and not (has_met_cancel or start in past)
     if is_done and not start.name.startswith((TIMEOUT_PREFIX, BEGUN_PREFIX)):
         return why_undone(task, past) or "that step has completed"
-    lost = step_losses.resumed_steps(task, start, goes_forward=True)
+    lost = step_losses.lost_going_forward(steps, start)
     failed = [step for step in lost if step.kind is not StepKind.SLEEP or step is start]
     failed = [step for step in failed if not undoes(step)]
     return why_undone(task, past) or why_compensates_again(start, lost, failed)
@@ -281,9 +272,9 @@ def why_compensates_again(start: Step, lost: list[Step], failed: list[Step]) -> 
 
 def _inventory(steps: Steps) -> str:
     """Two sentences, which list the steps and the compensations."""
-    work = [step for step in steps.by_name.values() if step_losses.is_work(step)]
+    work = [step for step in steps.by_name.values() if step_roles.is_work(step)]
     lists = [
-        step_losses.format_names([f"{step.name} ({step.status})" for step in part], str)
+        format_names([f"{step.name} ({step.status})" for step in part], str)
         for part in (filterfalse(undoes, work), filter(undoes, work))
     ]
     return f"Steps: {lists[0] or 'none'}. Compensations: {lists[1] or 'none'}."
@@ -307,7 +298,7 @@ def _triggers(steps: Steps) -> list[Step]:
         if step.status is StepStatus.FAILED
         or step.kind is StepKind.CANCEL
         or (step.status is StepStatus.COMPLETED and step.name.startswith(_TIMEOUTS))
-        or (step.status is StepStatus.CANCELLED and step_losses.is_work(step) and not is_cancelled)
+        or (step.status is StepStatus.CANCELLED and step_roles.is_work(step) and not is_cancelled)
     ]
     return sorted(triggers, key=lambda step: step.position)
 

@@ -1,4 +1,7 @@
-"""Keeps `Steps.resumable`, the children of discarded steps. `resuming.py` resumes them."""
+"""Decides which children of discarded steps may resume, and keeps them in `Steps.resumable`.
+
+It resumes none: `resuming.py` does.
+"""
 
 from __future__ import annotations
 
@@ -10,20 +13,42 @@ from quorate.base.values.step_values import (
     THIRD_REPLAY,
     StepKind,
 )
+from quorate.cluster.state_machine.model import TaskStatus
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
+    ID_AT_STAKE,
     NO_STAKE,
+    STEPS_AT_STAKE,
     Resumable,
     Step,
     Steps,
 )
-from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.records import KeptChildren, Release
 from quorate.cluster.state_machine.workflows.steps import (
+    step_keys,
     step_losses,
     steps,
 )
+
+
+def can_resume(child: Task) -> bool:
+    """Whether its parent's resume runs *child* again. Otherwise the step only gets its outcome."""
+    if child.status is TaskStatus.CANCELLED:
+        return not (steps_of(child) or Steps(0)).is_withdrawn
+    return child.status.is_final and child.status is not TaskStatus.COMPLETED
+
+
+def stake_of(child: Task) -> int:
+    """What would be lost if a new task replaced *child*, which has ended."""
+    task_steps = steps_of(child)
+    if task_steps is None or not child.spec.has_steps:
+        return ID_AT_STAKE if child.run is not None and child.run.deliveries else NO_STAKE
+    if task_steps.restarts or task_steps.resumed_at is not None:
+        return STEPS_AT_STAKE
+    stakes = [_stake_in(child, task_steps, step) for step in task_steps.by_name.values()]
+    return max([ID_AT_STAKE, *stakes])
 
 
 def spare(
@@ -100,7 +125,7 @@ def _review_children(
     """Update the entries of earlier retries in `Steps.resumable`. Drop those after *start*."""
     if not task_steps.resumable:
         return
-    last = step_losses.place_of(task_steps, start)
+    last = _place_of(task_steps, start)
     # The step itself may be gone, so that the resume names its trace.
     named = (
         start.name if start is not None and step_losses.is_safe_resume(state, task_steps) else ""
@@ -115,3 +140,20 @@ def _review_children(
         else:
             set_resumable(state, task, task_steps, name, child._replace(stop=None))
     give_up_children(state, task, task_steps, later)
+
+
+def _place_of(task_steps: Steps, start: Step | None) -> int:
+    """How many steps, without signals, were added before *start*: see `Resumable.place`."""
+    others = [step for step in task_steps.by_name.values() if step.kind is not StepKind.SIGNAL]
+    return len([step for step in others if start is None or step.added < start.added])
+
+
+def _stake_in(child: Task, task_steps: Steps, step: Step) -> int:
+    if step.is_dependency or step.kind is StepKind.CANCEL:
+        return NO_STAKE
+    if not step_losses.is_lost(step, task_steps.horizon, None) or step.status is OPEN:
+        return STEPS_AT_STAKE
+    if step.kind is not StepKind.FUNCTION:
+        return step.stake
+    has_new_key = step_keys.needs_new_key(child, step, keeps_keys=False)
+    return ID_AT_STAKE if has_new_key else STEPS_AT_STAKE

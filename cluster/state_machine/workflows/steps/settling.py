@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 from quorate.base.values import payloads
 from quorate.base.values.step_values import (
     ACCEPTED,
-    BEGUN_PREFIX,
     FIFTH_REPLAY,
     FOURTH_REPLAY,
     GIVEN,
@@ -25,6 +24,7 @@ from quorate.base.values.step_values import (
     WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
+    format_names,
 )
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.memory import quota
@@ -47,9 +47,11 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_counts,
     step_losses,
     step_retries,
+    step_roles,
     steps,
     warning_texts,
 )
+from quorate.cluster.state_machine.workflows.steps.step_roles import name_of
 
 _COMPLETED: Final = StepStatus.COMPLETED
 # How a placeholder begins, in JSON and in MessagePack: see `conversion/step_results.py`.
@@ -72,11 +74,6 @@ def plan(task: Task, command: Retry) -> Settlement:
         sorted(dict.fromkeys(filter(None, map(named, command.past))), key=attrgetter("added")),
         list(filter(None, map(named, command.accepted))),
     )
-
-
-def name_of(step: Step) -> str:
-    """The name of *step*, or of the step whose trace it is."""
-    return step.name.removeprefix(BEGUN_PREFIX)
 
 
 def has_completed(step: Step) -> bool:
@@ -102,7 +99,7 @@ def obstacle(task: Task, command: Retry, lost: list[Step]) -> str | None:
     if not command.keeps_keys:
         return f"task {task.id} cannot settle a step while it goes back with new keys"
     for step in settlement.passed:
-        if not (has_completed(step) and step_losses.undoes(step)):
+        if not (has_completed(step) and step_roles.undoes(step)):
             return f"task {task.id} cannot go past {step.name!r}: it is no completed compensation"
         if command.from_step is None and not _are_last(task, step, settlement.passed):
             return (
@@ -110,7 +107,11 @@ def obstacle(task: Task, command: Retry, lost: list[Step]) -> str | None:
                 f" not named. To see how it can go on: quorate resume {task.id} --dry-run"
             )
     for step in settlement.accepted:
-        if task.spec.plain.replay < FIFTH_REPLAY or step.inputs is None or not _is_work(step):
+        if (
+            task.spec.plain.replay < FIFTH_REPLAY
+            or step.inputs is None
+            or not _can_be_settled(step)
+        ):
             return f"no replay of task {task.id} stops for the inputs of {name_of(step)!r}"
     for step in settlement.given:
         if reason := _result_obstacle(task, step, command, lost):
@@ -161,7 +162,7 @@ def carry_out(state: State, task: Task, settlement: Settlement, content_type: st
         ("has accepted other inputs for", settlement.accepted),
     ):
         if settled:
-            text = f"a resume {words} {step_losses.format_names(list(map(name_of, settled)))}"
+            text = f"a resume {words} {format_names(list(map(name_of, settled)))}"
             warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
 
 
@@ -182,22 +183,22 @@ def save_digests(state: State, task: Task, digests: tuple[tuple[str, str], ...])
 
 
 def _are_last(task: Task, first: Step, passed: list[Step]) -> bool:
-    made = step_losses.made_steps(steps_of(task) or Steps(0))
+    made = step_roles.made_steps(steps_of(task) or Steps(0))
     is_supported = task.spec.plain.replay >= THIRD_REPLAY
     return is_supported and all(step in passed for step in made if step.added > first.added)
 
 
-def _is_work(step: Step) -> bool:
-    return step.kind in step_losses.WORK and ":" not in name_of(step)
+def _can_be_settled(step: Step) -> bool:
+    return step.kind in step_roles.WORK_KINDS and ":" not in name_of(step)
 
 
 def _result_obstacle(task: Task, step: Step, command: Retry, lost: list[Step]) -> str | None:
     task_steps = steps_of(task) or Steps(0)
     if task.spec.plain.replay < FOURTH_REPLAY:
         return "the workflow was begun by Quorate 0.9 or earlier"
-    if not _is_work(step):
+    if not _can_be_settled(step):
         return "it is neither a function nor a child"
-    if command.goes_forward and step_losses.undoes(step):
+    if command.goes_forward and step_roles.undoes(step):
         return "going forward drops that compensation"
     if has_completed(step) or (step.name != name_of(step) and name_of(step) in task_steps.by_name):
         outcome = step.outcome or StepOutcome()
@@ -218,10 +219,10 @@ def _result_obstacle(task: Task, step: Step, command: Retry, lost: list[Step]) -
     option = f" --result {compensations.as_word(step.name)} JSON"
     if not task.status.is_final:
         return f"the task is {task.status}: wait until it has failed"
-    if step_losses.undoes(step) and (later := compensations.past_to_finish(task)):
+    if step_roles.undoes(step) and (later := compensations.past_to_finish(task)):
         command_line = compensations.passing_command(task, later)
         return f"other compensations have followed. If they undid nothing: {command_line}{option}"
-    if step_losses.undoes(step) or step not in step_losses.unfinished_steps(task_steps, step):
+    if step_roles.undoes(step) or step not in step_losses.unfinished_steps(task_steps, step):
         return "only starting over would run it again"
     drops = ", which DROPS THE CANCEL" if step_losses.is_called_off(task) else ""
     forward = compensations.forward_command(task, step)

@@ -29,7 +29,9 @@ from quorate.cluster.state_machine.records.steps import (
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.steps import (
+    step_keys,
     step_losses,
+    step_roles,
     steps,
 )
 
@@ -42,7 +44,7 @@ def is_counted(state: State, task: Task, task_steps: Steps, step: Step) -> bool:
     A `note:` step counts even if keys are kept, so that the next run sees that there was a retry.
     """
     is_note = step.name.startswith(NOTE_PREFIX) and state.machine_version >= KEPT_TRACES_FROM
-    return step_losses.needs_new_key(task, step, keeps_keys=task_steps.keeps_keys and not is_note)
+    return step_keys.needs_new_key(task, step, keeps_keys=task_steps.keeps_keys and not is_note)
 
 
 def counted_children(state: State, task: Task, task_steps: Steps, lost: list[Step]) -> list[str]:
@@ -96,7 +98,7 @@ def renew_keys(
         counts[RETRIES_FROM] = max(current + 1, state.now.index)
     else:  # Its workers make no exception from `RETRIES_FROM`, so only saved steps get new keys.
         counts = dict(before)
-        work = [step.name for step in lost if step_losses.is_work(step)]
+        work = [step.name for step in lost if step_roles.is_work(step)]
         for name in [name for name in work if name not in kept]:
             counts[name] = max(counts.pop(name, 0) + 1, state.now.index)
     task_steps.discarded = counts or None

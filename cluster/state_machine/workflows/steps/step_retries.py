@@ -5,7 +5,7 @@ A retry goes one of three ways:
 - *On*, if it names no step: the lost steps run again.
 - *Forward* from a step: the compensations go without a trace, and then it goes on.
 - *Back* to a step: the work from there on runs again, without traces. Its keys are new, but for
-  `step_losses.kept_keys`.
+  `step_keys.kept_keys`.
 
 A lost step can leave three things behind: a count (`step_counts.py`), a child that may be resumed
 (`resumable_children.py`), and a trace (`step_traces.py`).
@@ -36,6 +36,7 @@ from quorate.base.values.step_values import (
     WARNING_CHARACTERS_MAX,
     StepKind,
     StepStatus,
+    format_names,
 )
 from quorate.cluster.state_machine.former_rules import former_resumes
 from quorate.cluster.state_machine.queue_patterns import Patterns
@@ -55,8 +56,10 @@ from quorate.cluster.state_machine.workflows.steps import (
     family,
     resumable_children,
     step_counts,
+    step_keys,
     step_losses,
     step_output,
+    step_roles,
     step_traces,
     steps,
     warning_texts,
@@ -172,7 +175,7 @@ def cancel_failures(state: State, task: Task, *, awaits_children: bool) -> bool:
     steps.spend(state, len(task_steps.by_name))
     known, until = list(task_steps.by_name.values()), task_steps.by_name[CANCEL].position
     # No step counts as a reaction to a timeout, so the horizon says nothing about it.
-    newest = max([0, *[step.added for step in step_losses.made_steps(task_steps)]])
+    newest = max([0, *[step.added for step in step_roles.made_steps(task_steps)]])
     failures = [
         step
         for step in known
@@ -229,7 +232,7 @@ def _go_back(
     is_safe, replay = step_losses.is_safe_resume(state, task_steps), task.spec.plain.replay
     kept: dict[str, None] = {}
     if is_safe:
-        kept = step_losses.kept_keys(task_steps, start)
+        kept = step_keys.kept_keys(task_steps, start)
         step_counts.renew_keys(state, task, task_steps, lost, kept)
         task_steps.keeps_keys = True  # No other key changes.
     if replay >= THIRD_REPLAY:
@@ -263,19 +266,25 @@ def _remove(state: State, task: Task, task_steps: Steps, lost: list[Step]) -> li
 
 
 def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: Step) -> None:
-    if found := step_losses.kept_before_compensation(task_steps, start):
-        last_kept, undoing = found
+    """Warn if the retry discards compensations and keeps earlier steps.
+
+    Only the user knows what was undone: a step that the retry keeps, or one that it repeats.
+    """
+    numbered = _numbered_steps(task_steps)
+    kept = [step.name for step in numbered if step.added < start.added and not step.compensates]
+    later = [step for step in numbered if step.added >= start.added]
+    undoing = [step.name for step in later if step_roles.undoes(step)]
+    if kept and undoing:
         names = undoing if state.machine_version >= FORWARD_RESUME_FROM else undoing[:1]
         noun = "compensations" if len(names) > 1 else "compensation"
-        what = f"{noun} {step_losses.format_names(names)}"
+        what = f"{noun} {format_names(names)}"
         text = (
             f"the retry from {start.name!r} has discarded the {what}, and kept "
-            f"the steps up to {last_kept!r}: if one of these was undone, it does not run again"
+            f"the steps up to {kept[-1]!r}: if one of these was undone, it does not run again"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
     if step_losses.is_safe_resume(state, task_steps):
         return
-    later = [step for step in step_losses.work_of(task_steps) if step.added >= start.added]
     uncertain = [step for step in later if step.is_uncertain]
     if unknown := [step.name for step in uncertain if step.status is not StepStatus.COMPLETED]:
         text = (
@@ -283,6 +292,12 @@ def _warn_of_undone_steps(state: State, task: Task, task_steps: Steps, start: St
             "runs it again with a new step_key: make sure that the first effect is undone"
         )
         warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+
+
+def _numbered_steps(task_steps: Steps) -> list[Step]:
+    """The functions, children and traces with a number in their names, such as `charge#1`."""
+    candidates = [step for step in task_steps.by_name.values() if "#" in step.name]
+    return [step for step in candidates if step.kind in step_roles.WORK_KINDS]
 
 
 def _seen_after(state: State, task_steps: Steps, lost: list[Step]) -> int | None:

@@ -32,7 +32,9 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows.steps import (
     step_counts,
+    step_keys,
     step_losses,
+    step_roles,
     steps,
     warning_texts,
 )
@@ -46,7 +48,7 @@ def leave(state: State, task: Task, task_steps: Steps, lost: list[Step]) -> None
     """Add the traces of these discarded steps."""
     on_path = _on_a_path(state, task, task_steps, lost)
     for step in lost:
-        if step.name in on_path or step_losses.undoes(step):
+        if step.name in on_path or step_roles.undoes(step):
             _keep_beginning(state, task, task_steps, step)
 
 
@@ -81,7 +83,7 @@ def _on_a_path(state: State, task: Task, task_steps: Steps, lost: list[Step]) ->
     has_patch = any(name.startswith(PATCH_PREFIX) for name in task_steps.by_name)
     names: dict[str, None] = {}
     for step in lost:
-        is_candidate = step.kind in step_losses.WORK and not step.is_dependency
+        is_candidate = step.kind in step_roles.WORK_KINDS and not step.is_dependency
         if is_candidate and (has_patch or _may_have_had_effect(state, task, task_steps, step)):
             names[step.name] = None
             if len(names) == _TRACES_MAX and not has_patch:
@@ -93,7 +95,7 @@ def _may_have_had_effect(state: State, task: Task, task_steps: Steps, step: Step
     if step.kind is not StepKind.FUNCTION:
         return step.stake != NO_STAKE or step.status is StepStatus.CANCELLED
     if state.machine_version < KEPT_TRACES_FROM:
-        return not step_losses.needs_new_key(task, step, keeps_keys=False)
+        return not step_keys.needs_new_key(task, step, keeps_keys=False)
     return not step_counts.is_counted(state, task, task_steps, step)
 
 
@@ -105,7 +107,7 @@ def _keep_beginning(state: State, task: Task, task_steps: Steps, lost: Step) -> 
         step.compensates = None if lost.compensates == CLEANUP else lost.compensates
         is_function = lost.kind is StepKind.FUNCTION
         is_left = is_function and lost.status is StepStatus.CANCELLED
-        if is_left and step_losses.is_safe_resume(state, task_steps):  # For `_precedes`.
+        if is_left and step_losses.is_safe_resume(state, task_steps):  # For `step_keys.py`.
             step.created_ms = lost.created_ms
         has_key = is_function and _may_have_had_effect(state, task, task_steps, lost)
         is_followed = task.spec.plain.replay >= FIFTH_REPLAY

@@ -19,22 +19,22 @@ from quorate.base.values.step_values import (
     GIVEN,
     KEY_SEPARATOR,
     PATCH_PREFIX,
+    REJECTION_PREFIX,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
 )
 from quorate.protocol.wire.unreadable import why_unreadable
 from quorate.worker.session.actions import Object
-from quorate.worker.steps.errors import INVALID_PREFIX, StepFailed
+from quorate.worker.steps.errors import StepFailed
 
 CACHE_BYTES_MAX = 64 << 20
 _STEP_BYTES = 400  # A step without its outcome.
 SUFFIX_SEPARATOR = " "  # Between the digest of a step's inputs and its `Single.suffix`.
-SKIPPED_PREFIX = "skipped:"  # Such a step says that no run needs to wait for the earlier ones.
 
 
 def is_handler_step(name: str) -> bool:
     """Whether the step of this name is one that the handler's code makes."""
-    return "#" in name and not name.startswith((SIGNAL_PREFIX, INVALID_PREFIX, BEGUN_PREFIX))
+    return "#" in name and not name.startswith((SIGNAL_PREFIX, REJECTION_PREFIX, BEGUN_PREFIX))
 
 
 def is_explicit_step(name: str) -> bool:

@@ -6,12 +6,12 @@ from typing import NamedTuple
 
 from quorate.base.values.step_values import (
     BATCH_STEPS_MAX,
+    REJECTION_PREFIX,
     WARNING_CHARACTERS_MAX,
     WARNINGS_MAX,
 )
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import Journal
-from quorate.worker.steps.errors import INVALID_PREFIX
 from quorate.worker.steps.kinds import Single, Wait
 
 BATCH_BYTES_MAX = 1 << 20  # A larger step is sent alone.
@@ -77,7 +77,7 @@ class Backlog:
             # 1. A signal does not fit. The handler gets that failure before it is saved.
             # 2. It compensates, so the failure and the new step are queued together.
             # 3. Only a later request counts as a reaction, which makes a retry keep the failure.
-            if entry.wait is None and entry.step.name.startswith(INVALID_PREFIX):
+            if entry.wait is None and entry.step.name.startswith(REJECTION_PREFIX):
                 break
         self._batch_max = min(2 * self._batch_max, BATCH_STEPS_MAX)
         for entry in batch:

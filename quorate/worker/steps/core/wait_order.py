@@ -10,8 +10,8 @@ import heapq
 import math
 from functools import cached_property
 
-from quorate.base.values.step_values import CANCEL
-from quorate.worker.steps.core.journal import SKIPPED_PREFIX, is_handler_step
+from quorate.base.values.step_values import CANCEL, SKIPPED_PREFIX
+from quorate.worker.steps.core.journal import is_handler_step
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.kinds import Wait
 

@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     resumable_children,
     settling,
     step_counts,
+    step_keys,
     step_losses,
     step_pages,
     step_retries,
@@ -234,7 +235,7 @@ def test_the_bank_notices_a_resume_that_renews_the_keys(monkeypatch):
     def renewing(real, task, step, *, keeps_keys):
         return real(task, step, keeps_keys=False) or keeps_keys
 
-    plant(monkeypatch, step_losses, "needs_new_key", renewing)
+    plant(monkeypatch, step_keys, "needs_new_key", renewing)
     settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged twice")
 
     report = run_trials(settings, kind=BillingTrials)
