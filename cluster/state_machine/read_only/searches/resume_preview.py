@@ -6,7 +6,7 @@ number of tasks. The caller asks again with the result's `next`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from typing import ClassVar, Final, Literal, NamedTuple
 
@@ -49,6 +49,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_roles,
 )
 from quorate.cluster.state_machine.workflows.steps.child_retries import Path, Relatives
+from quorate.cluster.state_machine.workflows.steps.step_roles import name_of
 
 NAMES_MAX: Final = 50  # In each list that a user sees.
 _TASK_WORK: Final = 50
@@ -230,11 +231,12 @@ def _candidate(
     steps, start = steps_of(task) or Steps(0), retries.start_of(task, retry)
     settlement = settling.plan(task, retry)
     lost = [step for step in retries.lost_steps(task, retry) if step not in settlement.given]
-    kept = step_keys.kept_keys(steps, start) if start and not retry.goes_forward else None
-    renewed = [step for step in lost if kept is not None and step.name not in kept]
+    keeps_cancel = CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost
+    if not keeps_cancel:
+        lost = list(dict.fromkeys([*lost, *_begun_again(steps, start)]))
+    renewed, replaced = _renewed(steps, None if retry.goes_forward else start, lost)
     checked = retries.check(state, relatives, task, retry) if left_out else None
     has_cancel = step_losses.is_called_off(task) or retries.keeps_cancel(relatives, task, retry)
-    keeps_cancel = CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost
     forward = compensations.forward_step(task)
     has_run = task.run is not None and task.run.deliveries > 0
     used = [step.created_ms for step in lost if step_roles.is_work(step) and step not in renewed]
@@ -250,7 +252,7 @@ def _candidate(
         if compensations.has_begun(task)
         else None,
         ancestors=tuple([ancestor.id for ancestor in relatives.lineage(task)][1:]),
-        relatives=() if left_out else tuple(_relatives(task, lost, renewed)),
+        relatives=() if left_out else tuple(_relatives(task, lost, renewed, replaced)),
         is_from_backup=steps.dormant_at is not None,
         cancel=("kept" if keeps_cancel or start is None else "overridden") if has_cancel else None,
         steps=_lists(steps, start, [] if left_out else lost, renewed, settled),
@@ -263,8 +265,26 @@ def _candidate(
     )
 
 
+def _begun_again(steps: Steps, start: Step | None) -> list[Step]:
+    """The traces of the steps that run again, unless the handler only goes on to compensate."""
+    if any(compensations.list_begun(steps)) and (start is None or start.compensates is not None):
+        return []
+    return [step for step in steps.by_name.values() if step_roles.is_lone_trace(steps, step)]
+
+
+def _renewed(
+    steps: Steps, start: Step | None, lost: list[Step]
+) -> tuple[list[Step], Container[str]]:
+    """The *lost* steps that get new keys, and the replaced children of earlier resumes."""
+    if start is None:
+        return [], ()
+    kept = step_keys.kept_keys(steps, start)
+    renewed = [step for step in lost if name_of(step) not in kept]
+    return renewed, resumable_children.replaced_children(steps, start, kept)
+
+
 def _settled(task: Task, settlement: settling.Settlement) -> Settled:
-    given, passed, accepted = [tuple(map(step_roles.name_of, named)) for named in settlement]
+    given, passed, accepted = [tuple(map(name_of, named)) for named in settlement]
     rerun = [step for step in settlement.accepted if step not in settlement.given]
     known = (steps_of(task) or Steps(0)).by_name.values() if given else ()
     is_encrypted = any(KEY_SEPARATOR in (step.inputs or "") for step in known)
@@ -283,13 +303,13 @@ def _lists(
     # A workflow that goes on from a step does not come to its compensations again.
     skipped = begun if start is not None and start.compensates is None else {}
     gone = dict.fromkeys(lost)
-    own = [step for step in steps.by_name.values() if _is_of_handler(step) and step not in settled]
+    shown = [step for step in steps.by_name.values() if _is_of_handler(steps, step)]
+    own = {step: name_of(step) for step in shown if step not in settled}
+    keyed = [name_of(step) for step in renewed if step in own and step.kind is not StepKind.SLEEP]
     lists = {
-        "again": [step.name for step in own if step in gone and step.name not in skipped],
-        "stay": [step.name for step in own if step not in gone and step.name not in begun],
-        "new_keys": [
-            step.name for step in filter(step_roles.is_work, renewed) if step.name not in skipped
-        ],
+        "again": [name for step, name in own.items() if step in gone and name not in skipped],
+        "stay": [name for step, name in own.items() if step not in gone and name not in begun],
+        "new_keys": [name for name in keyed if name not in skipped],
         "compensations": [name for name, is_completed in begun.items() if is_completed],
         "unfinished": [name for name, is_completed in begun.items() if not is_completed],
         "signals": [step.name for step in later_signals.since(steps, start)] if start else [],
@@ -297,15 +317,17 @@ def _lists(
     return StepLists(**{field: tuple(names[: NAMES_MAX + 1]) for field, names in lists.items()})
 
 
-def _is_of_handler(step: Step) -> bool:
+def _is_of_handler(steps: Steps, step: Step) -> bool:
     """Whether a user can name *step* in `from_step`, and it is no signal."""
     if step.name.startswith(TIMEOUT_PREFIX):  # It matters only if it has passed.
         return step.status is _COMPLETED
     is_wait = step.kind is StepKind.SLEEP and not step.name.startswith(TIMER_PREFIX)
-    return is_wait or step_roles.is_work(step)
+    return is_wait or step_roles.is_work(step) or step_roles.is_lone_trace(steps, step)
 
 
-def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Relative]:
+def _relatives(
+    task: Task, lost: list[Step], renewed: list[Step], earlier_replaced: Container[str]
+) -> Iterator[Relative]:
     """The children of *task* that have not completed or are replaced, and its dependants."""
     steps, gone, replaced = steps_of(task) or Steps(0), dict.fromkeys(lost), dict.fromkeys(renewed)
     for step in steps.by_name.values():
@@ -321,9 +343,11 @@ def _relatives(task: Task, lost: list[Step], renewed: list[Step]) -> Iterator[Re
             yield child
     for name, earlier in (steps.resumable or {}).items():  # An earlier resume has discarded these.
         if name not in steps.by_name and earlier.stake != ERASED:
-            child = Relative(
-                earlier.task_id, task.id, name, "stay" if earlier.stake == UNWANTED else "resume"
-            )
+            child = Relative(earlier.task_id, task.id, name, "resume")
+            if name in earlier_replaced:
+                child = child._replace(action="replace")
+            elif earlier.stake == UNWANTED:
+                child = child._replace(action="stay")
             yield child._replace(may_rerun=child.id not in (steps.cancelled_below or ()))
     for dependant in steps.stranded or ():
         yield Relative(dependant, task.id, None, "resume")
@@ -345,7 +369,8 @@ def _below(above: Relative, task: Task) -> Iterator[Relative]:
         return
     renewed = list((steps_of(task) or Steps(0)).by_name.values()) * (above.action == "replace")
     lost = step_losses.lost_going_on(task)
-    for one in _relatives(task, lost, renewed):
+    earlier = (steps_of(task) or Steps(0)).resumable if renewed else None
+    for one in _relatives(task, lost, renewed, earlier or ()):
         if one.step is not None:
             yield one._replace(step=f"{above.step}/{one.step}")
         elif not renewed:

@@ -272,9 +272,14 @@ def why_compensates_again(start: Step, lost: list[Step], failed: list[Step]) -> 
 
 def _inventory(steps: Steps) -> str:
     """Two sentences, which list the steps and the compensations."""
-    work = [step for step in steps.by_name.values() if step_roles.is_work(step)]
+    work = {}
+    for step in steps.by_name.values():
+        if step_roles.is_work(step):
+            work[step] = f"{step.name} ({step.status})"
+        elif step_roles.is_lone_trace(steps, step):
+            work[step] = f"{step_roles.name_of(step)} (begun)"
     lists = [
-        format_names([f"{step.name} ({step.status})" for step in part], str)
+        format_names([work[step] for step in part], str)
         for part in (filterfalse(undoes, work), filter(undoes, work))
     ]
     return f"Steps: {lists[0] or 'none'}. Compensations: {lists[1] or 'none'}."

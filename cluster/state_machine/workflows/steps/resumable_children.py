@@ -119,33 +119,43 @@ def keep_children(
             set_resumable(state, task, task_steps, step.name, child if is_kept else None)
 
 
+def replaced_children(
+    task_steps: Steps, start: Step, kept: Container[str], *, is_safe: bool = True
+) -> dict[str, None]:
+    """The entries of `Steps.resumable` that get new children if a retry goes back to *start*."""
+    last = _place_of(task_steps, start)
+    named = start.name if is_safe else ""  # The step may be gone, so that this is its trace.
+    return {
+        name: None
+        for name, child in (task_steps.resumable or {}).items()
+        if name not in kept and (child.place > last or named == BEGUN_PREFIX + name)
+    }
+
+
 def _review_children(
     state: State, task: Task, task_steps: Steps, start: Step | None, kept: dict[str, None]
 ) -> None:
     """Update the entries of earlier retries in `Steps.resumable`. Drop those after *start*."""
     if not task_steps.resumable:
         return
-    last = _place_of(task_steps, start)
-    # The step itself may be gone, so that the resume names its trace.
-    named = (
-        start.name if start is not None and step_losses.is_safe_resume(state, task_steps) else ""
-    )
+    is_safe = step_losses.is_safe_resume(state, task_steps)
+    replaced = replaced_children(task_steps, start, kept, is_safe=is_safe) if start else {}
     later = []
     for name, child in list(task_steps.resumable.items()):
         step = task_steps.by_name.get(name)
         if step is not None and step.task_id == child.task_id:
             set_resumable(state, task, task_steps, name, None)  # Its step has been added again.
-        elif start and name not in kept and (child.place > last or named == BEGUN_PREFIX + name):
+        elif name in replaced:
             later.append(name)
         else:
             set_resumable(state, task, task_steps, name, child._replace(stop=None))
     give_up_children(state, task, task_steps, later)
 
 
-def _place_of(task_steps: Steps, start: Step | None) -> int:
+def _place_of(task_steps: Steps, start: Step) -> int:
     """How many steps, without signals, were added before *start*: see `Resumable.place`."""
     others = [step for step in task_steps.by_name.values() if step.kind is not StepKind.SIGNAL]
-    return len([step for step in others if start is None or step.added < start.added])
+    return len([step for step in others if step.added < start.added])
 
 
 def _stake_in(child: Task, task_steps: Steps, step: Step) -> int:

@@ -15,7 +15,12 @@ from quorate.base.values.step_values import (
 )
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.workflows.steps.step_roles import is_work, name_of, undoes
+from quorate.cluster.state_machine.workflows.steps.step_roles import (
+    is_lone_trace,
+    is_work,
+    name_of,
+    undoes,
+)
 
 
 def needs_new_key(task: Task, step: Step, *, keeps_keys: bool) -> bool:
@@ -49,7 +54,7 @@ def _is_incomplete(task_steps: Steps, step: Step) -> bool:
     """Whether *step* is work that has not completed, or a trace whose step has not run again."""
     if is_work(step):
         return step.status is not StepStatus.COMPLETED
-    return name_of(step) not in task_steps.by_name
+    return is_lone_trace(task_steps, step)
 
 
 def _last_completed_compensation(task_steps: Steps) -> Step | None:

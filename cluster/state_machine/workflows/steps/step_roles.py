@@ -47,3 +47,8 @@ def completed_work(candidates: Iterable[Step]) -> int:
 def name_of(step: Step) -> str:
     """The name of *step*, or of the step whose trace it is."""
     return step.name.removeprefix(BEGUN_PREFIX)
+
+
+def is_lone_trace(task_steps: Steps, step: Step) -> bool:
+    """Whether *step* is the trace of a step that had begun, and that no run has saved since."""
+    return name_of(step) not in task_steps.by_name

@@ -137,6 +137,48 @@ def test_a_refusal_lists_the_steps_and_the_way_out(driver, compensation, retry, 
     assert "Steps: reserve#1 (completed), pay#1 (completed), ship (failed). Comp" in detail
 
 
+def refund_before_the_charge_runs_again(driver):
+    """Resume a workflow whose child has failed, and cancel it before its next run."""
+    driver.block("a", new("charge#1"))
+    driver.give_up("charge#1")
+    driver.give_up("a")
+    driver.then(PLAIN)
+    driver.then(Cancel("a"))
+    driver.start("a")
+    driver.add("a", REFUND)
+    driver.fail("a", retry=False)
+
+
+def test_a_refusal_lists_a_step_that_an_earlier_resume_has_discarded(driver):
+    refund_before_the_charge_runs_again(driver)
+
+    assert "Steps: charge#1 (begun). Compensations: refund#1" in driver.do(forward("cancel")).detail
+
+
+@pytest.mark.parametrize(
+    ("start", "again", "new_keys", "action"),
+    [
+        (None, (), (), "resume"),
+        ("cancel", ("charge#1",), (), "resume"),
+        ("charge", ("charge#1",), ("charge#1",), "replace"),
+    ],
+)
+def test_a_preview_has_a_step_that_an_earlier_resume_has_discarded(
+    driver, start, again, new_keys, action
+):
+    refund_before_the_charge_runs_again(driver)
+    retry = Retry.resuming("a", start)
+
+    preview = driver.preview(retry)
+    driver.then(retry)
+
+    assert (preview.steps.again, preview.steps.new_keys) == (again, new_keys)
+    assert preview.steps.stay == (() if again else ("charge#1",))
+    assert [child.action for child in preview.relatives] == [action]
+    is_resumable = "charge#1" in (driver.machine.state.task("a").run.steps.resumable or ())
+    assert is_resumable == (action == "resume")
+
+
 def test_a_failed_compensation_can_get_a_new_key_by_itself(driver):
     driver.undo("a", FAILED_REFUND)
 
