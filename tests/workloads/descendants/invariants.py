@@ -311,7 +311,8 @@ def _expose(tasks: list[_TaskRecord], *, has_descendants: bool = False) -> None:
 def _kept_until(parent: Task, child: Task) -> float:
     """Until when *parent* keeps *child* from being removed, or 0 if it does not."""
     steps = steps_of(parent)
-    assert steps is not None, "a parent has steps"
+    if steps is None:  # It runs from its start under the id of the former parent.
+        return 0
     ids = [step.task_id for step in steps.by_name.values()] + steps.resumable_children()
     is_needed = COMPLETED not in (parent.status, child.status)
     # Simulated children leave out no option but their retention.
