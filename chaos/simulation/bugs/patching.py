@@ -12,9 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.base.compiled import INTERPRETED, is_compiled
-from quorate.cluster.state_machine.all_parts import PARTS
 from quorate.cluster.state_machine.handlers import COMMANDS
-from quorate.cluster.state_machine.snapshot.reader import Loader
 
 Patch = Callable[[ExitStack], None]
 
@@ -85,17 +83,6 @@ def replace_command(stack: ExitStack, kind: type[Any], make: Callable[[Any], Any
 def wrap_command(stack: ExitStack, kind: type[Any], wrapper: Callable[..., Any]) -> None:
     """Like `wrap`, for the handler of commands of *kind*."""
     replace_command(stack, kind, lambda original: partial(wrapper, original))
-
-
-def skip_sections(stack: ExitStack, name: str) -> None:
-    """Make nodes ignore the sections with this *name* when they load a snapshot."""
-    assert any(known.name == name for known in PARTS.sections), f"no section is named {name}"
-
-    def load_section(original: Any, self: Loader, number: int, section: str, *content: Any) -> None:
-        if section != name:
-            original(self, number, section, *content)
-
-    wrap(stack, Loader, "_load_section", load_section)
 
 
 def constant(value: Any) -> Callable[[Any], Any]:

@@ -4,17 +4,12 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    replace_command,
-    skip_sections,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
 from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.audit import recording, trail
 from quorate.cluster.state_machine.commands import Noted
 from tests.workloads.audit import invariants as rules
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "audited"
 

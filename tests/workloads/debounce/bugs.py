@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections, wrap
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.state_machine.debounce import debouncing
 from quorate.cluster.state_machine.debounce import records as debounce_keys
 from quorate.cluster.state_machine.debounce.records import DebounceKey, DebounceKeys
@@ -13,6 +13,7 @@ from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from tests.workloads.debounce import invariants as rules
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "debounced"
 

@@ -5,14 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    skip_sections,
-    wrap,
-    wrap_command,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
 from quorate.cluster.replication.disk_quotas import DiskQuotas
 from quorate.cluster.state_machine.memory import disk_quota, notification_space, quota
 from quorate.cluster.state_machine.records import disk_use
@@ -20,6 +13,7 @@ from quorate.cluster.state_machine.records.disk_use import DiskUse
 from quorate.cluster.state_machine.records.sizes import UNBOUNDED_BYTES
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks.commands import Complete
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "small-quotas"
 

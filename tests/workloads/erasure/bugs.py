@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.base.values.new_task import NewTask, with_origin_tenant
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.bodies.collector import Collector
 from quorate.cluster.raft.log import Log
 from quorate.cluster.state_machine.erasing import erasures, remnants
@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import origins
 from tests.workloads.erasure import invariants as rules
 from tests.workloads.queues.invariants import SKIPS
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "erased"
 

@@ -6,14 +6,7 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    replace_command,
-    skip_sections,
-    wrap,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command, wrap
 from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.flow_control import changes, saver_search, usage
 from quorate.cluster.state_machine.idempotency import idempotency_keys
@@ -25,6 +18,7 @@ from quorate.cluster.state_machine.records.turns import Tenant
 from quorate.cluster.state_machine.tasks import outcomes, overruns, transitions
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 from quorate.cluster.state_machine.unique import duplicates
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "limited"
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.state_machine.idempotency import idempotency_keys
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "steered"
 

@@ -6,14 +6,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    replace_command,
-    skip_sections,
-    wrap,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command, wrap
 from quorate.cluster.replication import sequencer
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.commands import Noted
@@ -24,6 +17,7 @@ from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from tests.workloads.maintenance import invariants as rules
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "held"
 

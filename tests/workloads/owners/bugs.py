@@ -6,17 +6,12 @@ from contextlib import ExitStack
 from dataclasses import replace as with_fields
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    replace_command,
-    skip_sections,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
 from quorate.cluster.state_machine.flow_control import changes as flow_control
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.owners import disowning
 from quorate.cluster.state_machine.schedules import changes as schedules
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "deployed"
 

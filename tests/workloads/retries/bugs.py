@@ -7,14 +7,7 @@ from dataclasses import replace as replace_fields
 from types import SimpleNamespace
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    replace_command,
-    skip_sections,
-    wrap,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command, wrap
 from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.flow_control import pauses, savings
 from quorate.cluster.state_machine.flow_control.commands import ResumeLimit
@@ -24,6 +17,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import same_id
 from quorate.cluster.state_machine.tasks import outcomes
 from quorate.cluster.state_machine.tasks.commands import Fail
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "snoozed"
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections, wrap
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.replication import schedule_planner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
 from quorate.cluster.state_machine.commands import Refused
@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.schedules import changes, due_occurrences, re
 from quorate.cluster.state_machine.schedules.records import CatchUp, Schedule
 from quorate.cluster.state_machine.state import State
 from tests.workloads.schedules.invariants import RUNS_WAIT
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "scheduled"
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.state_machine.statistics import counting
+from tests.workloads.skipped_sections import skip_sections
 
 
 @planted("statistics-lost-in-snapshots", removes="a snapshot holds the statistics")

@@ -7,7 +7,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections, wrap
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.limiters import Limiter
 from quorate.cluster.state_machine.records.steps import Attempts
@@ -15,6 +15,7 @@ from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.workflows.steps import step_limits
+from tests.workloads.skipped_sections import skip_sections
 
 _planted = partial(planted, profile="step-limits")
 

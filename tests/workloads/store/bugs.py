@@ -6,14 +6,7 @@ import dataclasses
 from contextlib import ExitStack
 from typing import Any
 
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    replace_command,
-    skip_sections,
-    wrap,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command, wrap
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency
 from quorate.cluster.state_machine import new_cluster
@@ -21,6 +14,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store import queries, receipts, space, writes
 from quorate.cluster.state_machine.store.commands import DeleteKey, PutKey
 from quorate.cluster.state_machine.store.records import Receipt, Store, version_of
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "store"
 FULL = "full-store"

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, skip_sections
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.state_machine.archiving import sealing
 from quorate.cluster.state_machine.statistics import counting
+from tests.workloads.skipped_sections import skip_sections
 
 
 @planted("lapses-not-counted", removes="an occurrence without a task counts", profile="scheduled")

@@ -6,17 +6,13 @@ from contextlib import ExitStack
 from typing import Any
 
 from quorate.base.values.new_task import TaskSpec
-from quorate.chaos.simulation.bugs.patching import (
-    planted,
-    replace,
-    skip_sections,
-    wrap,
-)
+from quorate.chaos.simulation.bugs.patching import planted, replace, wrap
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.submitting import same_id
 from quorate.cluster.state_machine.tasks import outcomes
 from quorate.cluster.state_machine.type_options import records as type_options
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "steered"
 

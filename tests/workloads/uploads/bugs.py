@@ -15,7 +15,6 @@ from quorate.chaos.simulation.bugs.patching import (
     planted,
     replace,
     replace_command,
-    skip_sections,
     wrap,
 )
 from quorate.cluster.state_machine.memory import quota
@@ -25,6 +24,7 @@ from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.uploads import changes
 from quorate.cluster.state_machine.uploads.changes import AddChunk
 from quorate.cluster.state_machine.uploads.records import Upload, Uploads
+from tests.workloads.skipped_sections import skip_sections
 
 
 def _changing(kind: type[Any], fields: Callable[[State, Any], dict[str, Any]]) -> Patch:

@@ -13,14 +13,7 @@ from typing import Any
 from quorate.base.values.new_task import LEFT_OUT_BITS
 from quorate.base.values.step_values import OPEN, StepKind, StepStatus
 from quorate.chaos.lab.bug_injection import LESSONS
-from quorate.chaos.simulation.bugs.patching import (
-    constant,
-    planted,
-    replace,
-    skip_sections,
-    wrap,
-    wrap_command,
-)
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
 from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -55,6 +48,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     urgency,
     waking,
 )
+from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "workflows"
 GROUP = "workflows"  # Another workload that uses `bug_in` or `skip_bug` passes its own group.

@@ -1,0 +1,1 @@
+"""The comparison of the nodes' states, and the repair of a diverged node."""
