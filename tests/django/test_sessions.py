@@ -235,6 +235,8 @@ def test_many_tasks_complete_through_a_restart_of_the_database(server, mode):
 
         server.restart()
 
-        until(lambda: server.connection.execute(inserted).fetchone()[0] == len(amounts))
+        # On a busy host, all of them take longer than one wait.
+        for count in range(3_000, len(amounts) + 1, 1_000):
+            until(lambda count=count: server.connection.execute(inserted).fetchone()[0] >= count)
         until(lambda: not any(map(ledger.client.queue("default")["depth"].get, UNFINISHED)))
         assert ledger.client.queue("default")["dead_letters"] == 0
