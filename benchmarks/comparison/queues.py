@@ -16,7 +16,7 @@ from comparison import task_log
 CALLERS = 64
 # How many tasks a peer's worker prefetches. Quorate's prefetches 200 ms of work, and at most 512
 # tasks.
-PREFETCH = 100
+PREFETCH = 512
 
 T = TypeVar("T")
 
