@@ -6,11 +6,15 @@ import asyncio
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 from pathlib import Path
 from threading import Event, get_ident
 
 from quorate import Context, GiveUp, StepFailed, task
 from tests.worker.steps.trail import note, noted
+
+# A replay may run on another thread, so the thread cannot be an input of a step.
+THREAD: ContextVar[int] = ContextVar("thread")
 
 
 @task("double")
@@ -30,8 +34,8 @@ def everything(context: Context, trail: str) -> list:
             [context.step("n", double, 1), context.step("n", triple, 1), context.step("n", abs, -4)]
         ).result()
         winner = context.first(context.signal("go", str), context.sleep("late", 60)).result()
-        thread = get_ident()
-        is_own_thread = context.step("use", lambda: get_ident() == thread).result()
+        THREAD.set(get_ident())
+        is_own_thread = context.step("use", lambda: get_ident() == THREAD.get()).result()
         return [numbers, winner.result(), is_own_thread]
     finally:
         context.step("stop", note, trail, "stop").result()
