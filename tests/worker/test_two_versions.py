@@ -7,6 +7,7 @@ right version runs it.
 from __future__ import annotations
 
 import importlib.util
+import re
 import sys
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -23,6 +24,7 @@ from quorate.worker.runs import failed_starts
 from tests.waiting import wait_until
 from tests.worker.working import working
 
+MISSING_NAME = "greet: missing a required (keyword-only )?argument: 'name'"  # As Python words it.
 OLD = """
 from quorate import Context, task
 
@@ -154,7 +156,7 @@ async def test_a_wrong_call_by_hand_says_at_once_what_does_not_fit(
             task = await response.json()
 
     assert (task["status"], task["attempts"]) == ("retrying", 0)
-    assert task["error"] == "greet: missing a required argument: 'name'"
+    assert re.fullmatch(MISSING_NAME, task["error"])
 
 
 async def test_data_that_no_program_has_checked_fails_after_a_few_tries(
@@ -165,7 +167,7 @@ async def test_data_that_no_program_has_checked_fails_after_a_few_tries(
         wrong = await client.submit("greet", {"nmae": "World"})
         newer = await client.submit(load(RENAMED).greet, "World", greeting="Good morning")
 
-        with pytest.raises(TaskFailed, match="missing a required argument: 'name'"):
+        with pytest.raises(TaskFailed, match=MISSING_NAME):
             await wrong.result(timeout=10)
 
         async def after_second_start():
