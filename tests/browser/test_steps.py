@@ -129,10 +129,11 @@ def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cl
 
 
 def test_a_task_that_has_compensated_shows_its_compensations(visit, client, quorate_cluster):
+    name = HOSTILE.replace(":", "").replace("#", "")
+
     @task("saga", max_attempts=1)
     async def saga(context):
-        name = HOSTILE.replace(":", "").replace("#", "")
-        await context.step(name, max, 0, *range(context.deliveries))  # A new argument only warns.
+        await context.step(name, bool, context.deliveries > 1)
         await context.sleep("rest", 1)
         try:
             await context.step("charge", divmod, 1, 0)
@@ -140,10 +141,12 @@ def test_a_task_that_has_compensated_shows_its_compensations(visit, client, quor
             await context.step("release", int)
 
     quorate_cluster.serve(saga)
-    task_id = client.submit(saga).id
+    handle = client.submit(saga)
+    assert handle.ended()["error"].startswith("steps_changed")
+    handle.resume(accept=[f"{name}#1"])  # This leaves a warning.
     quorate_cluster.advance(2)
     opened = visit(quorate_cluster.url)
-    tab = opened.open(f"tasks/{task_id}")
+    tab = opened.open(f"tasks/{handle.id}")
 
     expect(tab.locator(".callout.warn")).to_contain_text("other inputs")
     expect(tab.get_by_role("row").filter(has_text="release#1")).to_contain_text("compensation")
