@@ -12,7 +12,6 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
@@ -310,7 +309,14 @@ def test_what_the_list_leaves_out_is_counted(visit, quorate_cluster, client):
 
 
 def test_one_card_and_one_dialog_repair_an_incident(visit, quorate_cluster, client):
-    bank = SimpleNamespace(is_down=True, reserved=Counter())
+    class Bank:  # A step shares an object of its own class, but gets a copy of plain data.
+        def __init__(self):
+            self.is_down, self.reserved = True, Counter()
+
+        def reserve(self, order):
+            self.reserved[order] += 1
+
+    bank = Bank()
 
     def pay(order):
         if bank.is_down:
@@ -322,7 +328,7 @@ def test_one_card_and_one_dialog_repair_an_incident(visit, quorate_cluster, clie
 
     @task("checkout", backoff=LONG)
     async def checkout(context: Context, order: int, by_child: bool) -> None:
-        await context.step("reserve", bank.reserved.update, [order])
+        await context.step("reserve", bank.reserve, order)
         paying = context.step("pay", charge.using(max_attempts=1) if by_child else pay, order)
         await (asyncio.gather(paying, context.signal("go")) if order == 5 else paying)
 
