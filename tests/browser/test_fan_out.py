@@ -48,7 +48,7 @@ def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, pe
     async def import_file(context):
         await context.all(context.step("row", import_row, row) for row in range(rows))
 
-    quorate_cluster.serve(import_file, import_row)
+    quorate_cluster.serve(import_file, import_row, replay=False)
     handle = import_file.submit()
     recipe = open_recipe(visit(quorate_cluster.url), client, handle.id)
     dashboard = visit(quorate_cluster.url).open(f"tasks/{handle.id}")
