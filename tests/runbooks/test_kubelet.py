@@ -42,7 +42,9 @@ IMAGES = {
     "registry.example.com/quorate:1": "LABEL version=1",
     "registry.example.com/quorate:2": "LABEL version=2",
     HALTING_IMAGE: 'ENTRYPOINT ["python", "-m", "quorate.chaos.lab.bug_injection", "timer-raises"]',
-    RELEASED_IMAGE: "COPY . /released\nENV PYTHONPATH=/released",
+    # The image's script `quorate` imports a module that the release need not have.
+    RELEASED_IMAGE: "COPY . /released\nENV PYTHONPATH=/released\n"
+    'ENTRYPOINT ["python", "-m", "quorate"]',
     PAUSE_IMAGE: 'ENTRYPOINT ["python", "-c", "import signal; signal.pause()"]',
 }
 # All pods must fit on one small host. Each node has a disk of its own.
