@@ -30,11 +30,12 @@ _CHANGES: WeakKeyDictionary[Simulation, list[Change]] = WeakKeyDictionary()
 
 
 def changes_in(run: Simulation) -> list[Change]:
-    """What each command of the finished *run* did, if it has workflows."""
+    """What each command of the finished *run* did, if it has workflows or dependencies."""
     if run not in _CHANGES:
-        knobs = run.plan.knobs
-        has_workflows = run.plan.workflow_users or knobs["breakers"] or knobs["fillers"]
-        _CHANGES[run] = changes_of(run.judge.ledger) if has_workflows else []
+        plan = run.plan
+        has_workflows = plan.workflow_users or plan.knobs["breakers"] or plan.knobs["fillers"]
+        has_dependencies = plan.block_rows  # The archive's client submits some.
+        _CHANGES[run] = changes_of(run.judge.ledger) if has_workflows or has_dependencies else []
     return _CHANGES[run]
 
 
