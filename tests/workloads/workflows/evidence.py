@@ -30,12 +30,11 @@ _CHANGES: WeakKeyDictionary[Simulation, list[Change]] = WeakKeyDictionary()
 
 
 def changes_in(run: Simulation) -> list[Change]:
-    """What each command of the finished *run* did, if it has workflows or dependencies."""
+    """What each command of the finished *run* did, if it has workflows."""
     if run not in _CHANGES:
-        plan = run.plan
-        has_workflows = plan.workflow_users or plan.knobs["breakers"] or plan.knobs["fillers"]
-        has_dependencies = plan.block_rows  # The archive's client submits some.
-        _CHANGES[run] = changes_of(run.judge.ledger) if has_workflows or has_dependencies else []
+        knobs = run.plan.knobs
+        has_workflows = run.plan.workflow_users or knobs["breakers"] or knobs["fillers"]
+        _CHANGES[run] = changes_of(run.judge.ledger) if has_workflows else []
     return _CHANGES[run]
 
 
@@ -43,9 +42,11 @@ def with_workflows(run: Simulation, evidence: Evidence) -> Evidence:
     """Add the workflows of the finished *run* to its *evidence*."""
     changes, machine = changes_in(run), newest_machine(run.cluster) or StateMachine()
     bodies = run.cluster.watcher(BodyPromises).contents() if changes else {}
+    # The archive's client submits dependencies, even in a run without workflows.
+    all_changes = changes_of(run.judge.ledger) if run.plan.block_rows and not changes else changes
     return replace(
         evidence,
-        rows=[*evidence.rows, *_reopenings(changes)],
+        rows=[*evidence.rows, *_reopenings(all_changes)],
         workflows=_workflows(machine, bodies, run.history, changes, evidence.events),
     )
 
