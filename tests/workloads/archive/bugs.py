@@ -92,7 +92,11 @@ def _rows_expire_early(stack: ExitStack) -> None:
 
 @planted("rows-never-expire", removes="an archived task expires", profile=_PROFILE)
 def _rows_never_expire(stack: ExitStack) -> None:
-    replace(stack, blocks, "expiry_of", constant(NEVER))
+    def in_a_day(original: Any, task: Any) -> int:
+        # `NEVER` would mark the task as a kept child, and sealing would leave it out of the block.
+        return min(original(task) + 86_400_000, NEVER)
+
+    wrap(stack, blocks, "expiry_of", in_a_day)
 
 
 @planted("blocks-not-rewritten", removes="a removed row leaves its block", profile=_PROFILE)
