@@ -295,6 +295,7 @@ def test_the_rows_that_a_release_left_are_run_after_a_migration(
     Path(database).unlink()
     ids = load_outbox(release, "django", database)
     call_command("migrate", verbosity=0)
+    ids, signals = ids[:2], ids[2:]  # Since 0.11.0, a signal and a message follow the tasks.
     tea, milk = map(tasks.pack.get_result, ids)
 
     with tasks.pack.get_backend().outbox.__quorate_resource__().manager():
@@ -304,3 +305,5 @@ def test_the_rows_that_a_release_left_are_run_after_a_migration(
     assert [finish(each).status for each in (tea, milk)] == ["SUCCESSFUL"] * 2
     assert (tea.args, milk.kwargs) == (["tea"], {"item": "milk"})
     assert [client.task(each)["queue"] for each in ids] == ["default", "reports"]
+    received = [step for task in client.tasks(sort="oldest") for step in client.steps(task["id"])]
+    assert [step["result"] for step in received] == [1, 2][: len(signals)]
