@@ -21,7 +21,7 @@ from pathlib import Path
 from tests.upgrade.released import LAST, unpack
 from tests.worker.steps.transcripts.virtual_time import serialize_threads
 
-VERSIONS = (1, 2, 3, 4)
+VERSIONS = (1, 2, 3, 4, 5)
 
 
 def _drop_former_checks():
