@@ -643,7 +643,7 @@ def test_what_is_no_snapshot_is_damaged(raw):
 
 
 def test_a_snapshot_of_a_newer_program_is_not_guessed_at():
-    with pytest.raises(UnsupportedVersion, match="version 99; this program supports up to 11"):
+    with pytest.raises(UnsupportedVersion, match="version 99; this program supports up to 12"):
         load([msgpack.packb([0, "header", 99, "something", "else"])])
 
 

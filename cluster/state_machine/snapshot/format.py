@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-SNAPSHOT_VERSION = 11  # The newest version that this program supports.
+SNAPSHOT_VERSION = 12  # The newest version that this program supports.
 
 NumberedSection = tuple[Any, ...]  # The section's sequence number, its name, and its values.
 
@@ -47,6 +47,6 @@ def format_of(machine_version: int) -> Format:
         return Format(2, HEADER[: HEADER.index("calendar_offset_ms") + 1])
     if machine_version == 4:
         return Format(3, HEADER[: HEADER.index("newest_body") + 1])
-    if machine_version <= 11:  # Versions 5 to 11 have the formats 4 to 10.
+    if machine_version <= 12:  # Versions 5 to 12 have the formats 4 to 11.
         return Format(machine_version - 1, HEADER)
     return Format(SNAPSHOT_VERSION, HEADER)

@@ -3,7 +3,8 @@
 The version is part of the state, so every node switches at the same log entry (`versions.py`).
 Until then, every entry must give the same replies, events and snapshots as with the previous
 release. Quorate 0.1.0 supports versions up to 2, 0.2.0 up to 3, 0.3.0 up to 4, 0.4.0 up to 5,
-0.5.0 up to 6, 0.6.0 up to 7, 0.7.0 up to 8, 0.8.0 up to 9, 0.9.0 up to 10, and 0.10.0 up to 11.
+0.5.0 up to 6, 0.6.0 up to 7, 0.7.0 up to 8, 0.8.0 up to 9, 0.9.0 up to 10, 0.10.0 up to 11, and
+0.11.0 up to 12.
 
 Only old logs are replayed under rules before `OLDEST_SERVED_VERSION`. No request meets them, so no
 code outside the state machine needs to know them.
@@ -21,7 +22,7 @@ FIRST_VERSION: Final = 1  # That of a new cluster, before its first leader raise
 # That of the last release. A cluster with older data raises its rules to this before it serves.
 OLDEST_SERVED_VERSION: Final = 11
 OLDEST_SERVED_RELEASE: Final = "0.10.0"  # For messages.
-NEWEST_VERSION: Final = 12  # The newest version that this program supports.
+NEWEST_VERSION: Final = 13  # The newest version that this program supports.
 
 # Features. Under earlier rules, their commands and fields are refused or ignored, and their records
 # stay empty. Code that only finds such a record need not ask for the version.

@@ -595,7 +595,7 @@ def test_what_was_never_dumped_is_refused(sections, content):
         load([*sections[:-1], (last, *content)])
 
 
-@pytest.mark.parametrize(("rules", "written"), [(rules, rules - 1) for rules in range(2, 12)])
+@pytest.mark.parametrize(("rules", "written"), [(rules, rules - 1) for rules in range(2, 13)])
 def test_released_rules_keep_the_format_that_their_release_reads(rules, written):
     driver = Driver(rules)
 
@@ -603,5 +603,5 @@ def test_released_rules_keep_the_format_that_their_release_reads(rules, written)
 
 
 def test_a_dump_of_a_newer_program_is_not_guessed_at():
-    with pytest.raises(UnknownVersion, match="version 99; this program supports up to 11"):
+    with pytest.raises(UnknownVersion, match="version 99; this program supports up to 12"):
         load([(0, "header", 99, "something", "else")])
