@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import cast
 
 from quorate.base.values.constants import PAYLOAD_BYTES_MAX
-from quorate.base.values.rule_versions import FIFTH_REPLAY_FROM
+from quorate.base.values.rule_versions import SIXTH_REPLAY_FROM
 from quorate.base.values.step_values import (
-    FIFTH_REPLAY,
     FOURTH_REPLAY,
     SIGNAL_PREFIX,
+    SIXTH_REPLAY,
     STEPS_MAX,
     StepCursor,
     StepPage,
@@ -186,8 +186,8 @@ RESTART = Shape("Restart", LEASE_TOKEN, CHECKPOINT, SIGNALS_READ)
 
 async def check_replay(call: Call, replay: int) -> None:
     """Refuse a version of replays that the cluster's rules do not have yet."""
-    if replay >= FIFTH_REPLAY:
-        await call.service.check_rules(FIFTH_REPLAY_FROM, f"replay {replay}")
+    if replay >= SIXTH_REPLAY:
+        await call.service.check_rules(SIXTH_REPLAY_FROM, f"replay {replay}")
 
 
 def _restart_of(body: Body) -> tuple[FieldValues, Format]:

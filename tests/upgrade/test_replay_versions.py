@@ -52,7 +52,7 @@ async def test_a_new_worker_follows_the_upgrade_and_only_it_runs_the_new_workflo
         await before.result(timeout=60)
         waiting = await after.task()
         assert (waiting["status"], waiting["waiting_for"]) == ("pending", "worker")
-        assert "that can run steps as Quorate 0.11 does" in waiting["waiting_detail"]
+        assert "that can run steps as Quorate 0.12 does" in waiting["waiting_detail"]
 
         await cluster.start_worker("new")
         await after.result(timeout=60)

@@ -15,7 +15,7 @@ from quorate.cluster.state_machine.model import WorkerStatus
 STEPS_TAG: Final = "\0steps"
 LARGE_TAG: Final = "\0large"
 # For each version after the first.
-REPLAY_TAGS: Final = ("\0replay", "\0replay3", "\0replay4", "\0replay5")
+REPLAY_TAGS: Final = ("\0replay", "\0replay3", "\0replay4", "\0replay5", "\0replay6")
 
 # The queue, the type and the required tags of tasks. A worker that serves one such task serves all.
 Work = tuple[str, str, tuple[str, ...]]

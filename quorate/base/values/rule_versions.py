@@ -382,3 +382,6 @@ ENDED_DELAYS_FROM: Final = 12
 OVERTAKEN_FROM: Final = 12
 # A failed child that owes a compensation is kept without an end (`workflows/kept_children.py`).
 OWING_CHILDREN_FROM: Final = 12
+
+# Workflows can have the sixth version of replays.
+SIXTH_REPLAY_FROM: Final = 13

@@ -10,6 +10,7 @@ from quorate.base.values.rule_versions import (
     FIFTH_REPLAY_FROM,
     FOURTH_REPLAY_FROM,
     REPLAY_FROM,
+    SIXTH_REPLAY_FROM,
     THIRD_REPLAY_FROM,
 )
 
@@ -43,8 +44,9 @@ THIRD_REPLAY: Final = 3  # That of Quorate 0.5.0 to 0.9.0.
 FOURTH_REPLAY: Final = 4  # That of Quorate 0.10.0.
 # With this version, a run must make each saved step. So the trace of a step that a retry discards
 # shows the digest of its inputs, and the count of read signals is dropped if a step opens again.
-FIFTH_REPLAY: Final = 5
-NEWEST_REPLAY: Final = FIFTH_REPLAY
+FIFTH_REPLAY: Final = 5  # That of Quorate 0.11.0.
+SIXTH_REPLAY: Final = 6
+NEWEST_REPLAY: Final = SIXTH_REPLAY
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"
@@ -155,6 +157,8 @@ class StepPage(NamedTuple):
 
 def newest_replay(rules: int) -> int:
     """The newest version of replays that a cluster with this version of the *rules* has."""
+    if rules >= SIXTH_REPLAY_FROM:
+        return SIXTH_REPLAY
     if rules >= FIFTH_REPLAY_FROM:
         return FIFTH_REPLAY
     if rules >= FOURTH_REPLAY_FROM:

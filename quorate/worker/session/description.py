@@ -68,7 +68,7 @@ class Description:
             "types": self.types,
             "tags": self.tags,
             "steps": True,
-            **self.newest_abilities(),
+            **self.abilities(),
         }
         if self.code_version is not None:
             body["code_version"] = self.code_version
@@ -82,10 +82,8 @@ class Description:
             body["child_processes"] = True
         return body
 
-    def newest_abilities(self) -> Object:
-        """The fields that differ for a node of the last release, which has refused `replay`."""
-        if self.replay != NEWEST_REPLAY:
-            return {"replay": self.replay}
+    def abilities(self) -> Object:
+        """The fields that a registration has, and that each offer with leases repeats."""
         further = {"async_types": self.async_types} if self.async_types else {}
         return {"replay": self.replay, "starts": True, **further}
 

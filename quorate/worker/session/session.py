@@ -412,7 +412,7 @@ class Session:
                 body["arriving_after"] = self._arrived_token
             # The rules at the registration may have lacked the newest version of replays.
             body["steps"] = True
-            body |= self._description.newest_abilities()
+            body |= self._description.abilities()
             if self._description.takes_large:
                 body["large"] = True
         if self._prefetch.counts:
@@ -460,7 +460,7 @@ class Session:
         return lost
 
     def _ask_as_last_release(self, ask: Ask) -> None:
-        """Repeat a registration or an offer without the abilities that the node does not know."""
+        """Repeat a registration or an offer with the version of replays that the node knows."""
         self._description = replace(self._description, replay=NEWEST_REPLAY - 1)
         if ask.name == "register":
             self._register()

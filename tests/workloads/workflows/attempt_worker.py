@@ -24,6 +24,7 @@ from quorate.base.values.step_values import (
     OPEN,
     PATCH_PREFIX,
     SECOND_REPLAY,
+    SIXTH_REPLAY,
     THIRD_REPLAY,
     TIMER_PREFIX,
     StepStatus,
@@ -73,7 +74,7 @@ class AttemptWorker(StepWorker):
 
     def new_run(self, lease: Lease) -> WorkflowRun:
         version = min(self.replay, lease.replay)
-        runs = WorkflowRun, _AttemptRun, _TreeRun, _ShieldedRun, _FifthRun
+        runs = WorkflowRun, _AttemptRun, _TreeRun, _ShieldedRun, _FifthRun, _SixthRun
         return runs[version - FIRST_REPLAY](self, lease)
 
 
@@ -271,3 +272,9 @@ class _FifthRun(_ShieldedRun):
     """A run under version 5, whose rules differ only in the worker."""
 
     _version = FIFTH_REPLAY
+
+
+class _SixthRun(_FifthRun):
+    """A run under version 6."""
+
+    _version = SIXTH_REPLAY

@@ -10,6 +10,7 @@ from quorate.base.values.step_values import (
     FOURTH_REPLAY,
     SECOND_REPLAY,
     SIGNAL_PREFIX,
+    SIXTH_REPLAY,
     THIRD_REPLAY,
 )
 from quorate.cluster.state_machine import event_history
@@ -51,6 +52,7 @@ _REPLAYS = {
     THIRD_REPLAY: " as Quorate 0.5 does",
     FOURTH_REPLAY: " as Quorate 0.10 does",
     FIFTH_REPLAY: " as Quorate 0.11 does",
+    SIXTH_REPLAY: " as Quorate 0.12 does",
 }
 BLOCKED_ON_MAX = 10
 _NAMED_MAX = 3  # How many steps the message names.

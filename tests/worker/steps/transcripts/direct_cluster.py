@@ -28,7 +28,7 @@ from quorate.protocol.wire.encoding import Format, encode
 from quorate.worker.outcomes import Completed, Failed
 
 # For each version of replays, the rules of its recording. Released rules never change.
-RULES = {1: 6, 2: 6, 3: 6, 4: 11, 5: 12}
+RULES = {1: 6, 2: 6, 3: 6, 4: 11, 5: 12, 6: 13}
 PACKED = Format.MSGPACK
 
 
