@@ -10,8 +10,6 @@ from functools import partial
 
 from quorate.base.values.new_task import TypeOptions
 from quorate.base.values.rule_versions import (
-    ADVANCING_FROM,
-    AT_MOST_ONCE_FROM,
     NEWEST_VERSION,
     OLDEST_SERVED_VERSION,
 )
@@ -88,7 +86,7 @@ class Worker(Client):
             runs_steps=self.runs_steps,
             takes_large=self.takes_large,
             replay=self._usable_replay(),
-            reports_starts=self._sessions % 3 > 0 and self.has_version(AT_MOST_ONCE_FROM),
+            reports_starts=self._sessions % 3 > 0,
         )
         if not await self._register(register, home):
             return
@@ -158,11 +156,10 @@ class Worker(Client):
 
     async def _save_checkpoint(self, lease: Lease) -> None:
         """Half of the deadly tasks advance in their first runs. The progress always changes."""
-        if self.has_version(ADVANCING_FROM):
-            advances = seeded_rng(0, lease.task_id).choice((0, ADVANCES))
-            digest = bytes([min(lease.deliveries, advances)])
-            report = partial(Report, lease.task_id, lease.token, checkpoint_digest=digest)
-            await self.write(lambda tag: report(tag.encode()))
+        advances = seeded_rng(0, lease.task_id).choice((0, ADVANCES))
+        digest = bytes([min(lease.deliveries, advances)])
+        report = partial(Report, lease.task_id, lease.token, checkpoint_digest=digest)
+        await self.write(lambda tag: report(tag.encode()))
 
     def _is_crowded(self, leases: tuple[Lease, ...]) -> bool:
         """Whether a long task shares the worker with another task in its first seconds."""

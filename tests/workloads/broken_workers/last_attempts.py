@@ -6,7 +6,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from quorate.base.values.events import Event
-from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.tasks import Task
@@ -26,7 +25,7 @@ class LastAttempts:
     def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the leases of one log entry."""
         state = self._machine.state
-        for event in events if self._machine.version >= LAST_ATTEMPTS_FROM else ():
+        for event in events:
             task, tail = state.task(event.task_id or ""), (event.worker_id or "")[-12:]
             if event.kind.startswith("worker_"):
                 self._fit.pop(event.worker_id or "", None)

@@ -13,7 +13,6 @@ from typing import Any, cast
 
 from quorate.base.errors import OutcomeUnknown
 from quorate.base.values.new_task import TaskSpec
-from quorate.base.values.rule_versions import DECLARATIONS_FROM
 from quorate.base.values.timing import Timing
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.history import Attempt, Outcome
@@ -58,8 +57,6 @@ class Host(Client):
         for number in count(1):
             await self.rest(0.3)
             is_last = self.world.now > self.plan.seconds
-            if not self.has_version(DECLARATIONS_FROM):
-                continue
             version = self.plan.seed % VERSIONS if is_last else self.rng.randrange(VERSIONS)
             self._id = f"{self.name}-{number}"
             node = self.pick().name

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 from quorate.base.values import payloads
 from quorate.base.values.events import Event
-from quorate.base.values.rule_versions import HEADROOM_FROM
 from quorate.base.values.step_values import FIFTH_REPLAY
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.codec import pack_command
@@ -106,7 +105,6 @@ class _Scan:
             if worker.replay >= FIFTH_REPLAY
             for task_id in worker.leases.values()
         }
-        self.has_headroom = state.machine_version >= HEADROOM_FROM
         self.suspects = {task.id for task in state.all_tasks() if task.run and task.run.is_suspect}
 
     def _set_protected_aside(self, state: State) -> None:
@@ -189,8 +187,7 @@ def _check_admission(
     before: _Scan, after: _Scan, capacity: int, command: Any, reply: Any
 ) -> Iterator[Finding]:
     """Check that an entry's only command was refused only if needed, and took only free space."""
-    is_small = isinstance(command, Signal) and len(command.payload) <= _SMALL_SIGNAL_BYTES
-    lets_end = before.has_headroom and is_small
+    lets_end = isinstance(command, Signal) and len(command.payload) <= _SMALL_SIGNAL_BYTES
     lets_end |= isinstance(command, AddSteps | Restart) and command.task_id in before.obeying
     if type(command) not in _EIGHTHS or lets_end:
         return

@@ -7,8 +7,7 @@ from functools import partial
 from itertools import count
 
 from quorate.base.values.new_task import NewTask
-from quorate.base.values.rule_versions import HEADROOM_FROM
-from quorate.base.values.step_values import NEWEST_REPLAY
+from quorate.base.values.step_values import FIFTH_REPLAY
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.workload import Workload, WorkloadProfile
@@ -35,8 +34,6 @@ class Filler(Client):
     promise = DRAINS
 
     async def run(self) -> None:
-        while not self.has_version(HEADROOM_FROM):
-            await self.rest(0.2)
         await asyncio.gather(self._submit_and_wait(), self._serve())
 
     async def _submit_and_wait(self) -> None:
@@ -53,7 +50,7 @@ class Filler(Client):
         for number in count():
             worker, home = f"{self.name}-worker{number}", self.pick()
             register = partial(Register, worker, queues=(QUEUE,), types=(), tags=(), slots=_SLOTS)
-            register = partial(register, node=home.name, runs_steps=True, replay=NEWEST_REPLAY)
+            register = partial(register, node=home.name, runs_steps=True, replay=FIFTH_REPLAY)
             await self.write_until_known(register, node=home)
             await self.propose(Offer(worker, 1, _SLOTS, is_standing=True))
             while True:
@@ -70,7 +67,7 @@ class Filler(Client):
         program = [NewStep("a", large), NewStep("b", sleep_ms=4_000), NewStep("c", task=0)]
         program += [NewStep("d", sleep_ms=500), NewStep("e", large)]
         left = [new for new in program if new.name not in saved or not saved[new.name].position]
-        suspend = partial(Suspend, task_id, token, replay=NEWEST_REPLAY)
+        suspend = partial(Suspend, task_id, token, replay=FIFTH_REPLAY)
         if lease.type == "child" or not left:
             await self.write(lambda tag: Complete(task_id, token, self.body(tag)))
         elif left[0].name in saved:
@@ -79,7 +76,7 @@ class Filler(Client):
             await self.propose(suspend(((),)))
         else:
             children = () if left[0].task is None else (_new(f"{task_id}.c", "child", large),)
-            add = AddSteps(task_id, token, (left[0],), children, replay=NEWEST_REPLAY)
+            add = AddSteps(task_id, token, (left[0],), children, replay=FIFTH_REPLAY)
             await self.propose(add)
 
 

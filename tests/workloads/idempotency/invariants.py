@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import NO_EXTRAS, Idempotency, NewTask
-from quorate.base.values.rule_versions import NEXT_PAGES_FROM
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.commands import Refusal, Refused, Tick
@@ -58,7 +57,6 @@ class DuplicatePromises:
         self._queues: dict[str, str | None] = {}
         self._withdrawn: set[str] = set()  # Those of them that are cancelled or deleted.
         self._purged: set[str] = set()  # Those that were deleted before they had ended.
-        self._rules = machine.version  # Before the current entry.
         self._cancelling: set[str] = set()  # Running tasks that were asked to cancel.
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
@@ -78,7 +76,6 @@ class DuplicatePromises:
                 yield from self._submitted(command, reply)
         for event in events:
             self._note_event(event)
-        self._rules = self._machine.version
         self._forget_keys()
         state = self._machine.state
         self._archived = len(self._keys) - len(state.of(Keys)) if state.of(Archive).keys else 0
@@ -118,7 +115,7 @@ class DuplicatePromises:
             yield "a unique key counts within one type and tenant", what
         if extras.origin == earlier and not unique.period_ms:
             has_other_data = self._data.get(earlier, task.payload) != task.payload
-            if task.delay_ms or (has_other_data and self._rules >= NEXT_PAGES_FROM):
+            if task.delay_ms or has_other_data:
                 yield "a unique task can submit its next run", what
         if earlier in self._withdrawn:
             yield "a cancelled or deleted task has no duplicates", what

@@ -17,7 +17,6 @@ from math import ceil, inf
 
 from quorate.base.values.constants import SLOTS_MAX
 from quorate.base.values.events import Event
-from quorate.base.values.rule_versions import ADVANCING_FROM
 from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.cluster.state_machine.machine import StateMachine
@@ -121,9 +120,6 @@ class Suspicions:
             self._lost(worker, held)
         elif event.kind == "step" and (task, event.step) in self._added:
             self._advanced(task)
-            if self._machine.version < ADVANCING_FROM:
-                self._losses.pop(task, None)
-                self._on_trial.discard(task)
         elif event.kind == "step" and event.status == "processing" and task in self._returned:
             if self._losses[task].is_guilty:  # Its functions have failed instead of the task.
                 del self._losses[task]

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.base.values.events import Event
-from quorate.base.values.rule_versions import WAITING_RUNS_FROM
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.calendar import set_backs
@@ -112,7 +111,6 @@ class SchedulePromises:
         # The ids of the unfinished tasks of each schedule.
         self._open: defaultdict[str, set[str]] = defaultdict(set)
         self._last: dict[str, tuple[str, str | None]] = {}  # The id and status of each last run.
-        self._rules = machine.version  # Before the current entry.
         self._late_runs = Overruns()
         self._missable = _MissableTime(machine)
 
@@ -146,8 +144,7 @@ class SchedulePromises:
                 yield from self._check_event(event, event.schedule)
                 if event.error == OVERLAPPED and self._has_backlog(event.schedule):
                     skips[event.schedule] += 1
-                    if self._rules >= WAITING_RUNS_FROM:
-                        yield RUNS_WAIT, f"{event.schedule} skipped a run"
+                    yield RUNS_WAIT, f"{event.schedule} skipped a run"
             else:
                 if event.kind == "submitted" and event.task_id not in by_hand:
                     yield from self._check_submission(event.schedule, event.task_id)
@@ -159,7 +156,6 @@ class SchedulePromises:
             if count > 1:
                 yield "missed due times do not skip each other", f"{name} skipped {count} at once"
         yield from self._check_lateness()
-        self._rules = self._machine.version
 
     def _check_run_by_hand(self, name: str) -> Iterator[Finding]:
         last_id, status = self._last.get(name, ("", None))

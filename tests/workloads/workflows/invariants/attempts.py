@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from quorate.base.values.events import Event
-from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
 from quorate.base.values.step_values import FIRST_REPLAY, StepStatus
 from quorate.chaos.simulation.invariants.entries import Finding
 from quorate.cluster.state_machine.commands import Refused
@@ -147,7 +146,7 @@ class AttemptPromises:
             if ends := {step.name: step.until_ms - offset_ms for step in steps if step.until_ms}:
                 self._backoffs[task.id] = ends
                 # A last attempt does not begin in a run on the worker where the others have failed.
-                may_wait = task.status == "processing" and change.rules >= LAST_ATTEMPTS_FROM
+                may_wait = task.status == "processing"
                 self._may_wait[task.id] = {s.name for s in steps if may_wait and s.failed_attempts}
         for task_id, ends in self._backoffs.items():
             due = {name for name, end_ms in ends.items() if end_ms <= change.wall_ms}

@@ -144,7 +144,6 @@ class Change(NamedTuple):
     is_settled: bool  # Whether the timers have run, and the work budget was enough for them.
     unread: frozenset[tuple[str, str]]  # The steps whose dependencies the leader must look up.
     is_last: bool  # Whether it ends its entry.
-    rules: int  # Their version.
     is_resume: bool  # Whether the command resumes tasks, by their ids or by a filter.
     is_passed_on: bool  # Whether all cancels and resumes have reached the relatives of their tasks.
     reply: Any = None
@@ -357,7 +356,6 @@ class _Replay:
                 is_settled=is_settled,
                 unread=unread,
                 is_last=command is None,
-                rules=machine.version,
                 is_resume=self._is_resume(command),
                 is_passed_on=is_settled and not machine.state.of(KeptChildren).released,
                 erased=tuple(id_ for id_ in before if is_erasure and id_ not in after),
