@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
 from quorate.cluster.state_machine.scheduling import batches
 from quorate.cluster.state_machine.tasks import leases, outcomes
@@ -44,7 +45,7 @@ def _die_together(stack: ExitStack) -> None:
 
 @planted("items-repeated", removes="an item without retries is not run again", profile=PROFILE)
 def _repeated(stack: ExitStack) -> None:
-    replace(stack, outcomes, "FINAL_BATCHES_FROM", lambda version: version + 1)
+    replace(stack, outcomes, "FINAL_BATCHES_FROM", lambda _original: NEWEST_VERSION + 1)
 
 
 @planted("items-use-slots", removes="a batch uses one slot", profile=PROFILE)

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Any
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command, wrap
 from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.flow_control import changes, saver_search, usage
@@ -127,7 +128,7 @@ def _next_runs_dropped(stack: ExitStack) -> None:
 
 @planted("next-pages-dropped", removes="a unique task can submit its next run", profile=PROFILE)
 def _next_pages_dropped(stack: ExitStack) -> None:
-    replace(stack, duplicates, "NEXT_PAGES_FROM", lambda version: version + 1)
+    replace(stack, duplicates, "NEXT_PAGES_FROM", lambda _original: NEWEST_VERSION + 1)
 
 
 @planted(

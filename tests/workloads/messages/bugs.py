@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from dataclasses import replace as changed
 from typing import Any
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.base.values.step_values import FIRST_REPLAY
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
 from quorate.cluster.state_machine.messages import hand_over, sending
@@ -46,7 +47,7 @@ def _stored_twice(stack: ExitStack) -> None:
 
 @planted("messages-share-their-ids", removes=rules.ONCE, profile=PROFILE)
 def _share_their_ids(stack: ExitStack) -> None:
-    replace(stack, sending, "NAMED_IDS_FROM", lambda version: version + 1)
+    replace(stack, sending, "NAMED_IDS_FROM", lambda _original: NEWEST_VERSION + 1)
 
 
 @planted("messages-cross-tenants", removes=rules.OWN_TENANT, profile=PROFILE)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from contextlib import ExitStack
 from typing import Any
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.replication import schedule_planner
 from quorate.cluster.replication.schedule_planner import SchedulePlanner
@@ -92,7 +93,7 @@ def _missed_moments_skipped(stack: ExitStack) -> None:
 
 @planted("waiting-runs-skipped", removes=RUNS_WAIT, profile=PROFILE)
 def _waiting_runs_skipped(stack: ExitStack) -> None:
-    replace(stack, due_occurrences, "WAITING_RUNS_FROM", lambda version: version + 1)
+    replace(stack, due_occurrences, "WAITING_RUNS_FROM", lambda _original: NEWEST_VERSION + 1)
 
 
 @planted(
