@@ -18,11 +18,7 @@ from comparison.queues import BaseQueue
 from comparison.task_log import Invoice, Order
 
 from quorate import BlockingClient, task
-
-try:
-    from quorate.base import compiled
-except ImportError:  # `--released` runs this file with Quorate 0.10.0.
-    from quorate.cluster import compiled
+from quorate.base import compiled
 
 
 @task

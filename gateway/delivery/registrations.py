@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from quorate.base.values.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
 from quorate.base.values.step_values import FIRST_REPLAY, newest_replay
 from quorate.cluster.replica import Replica
 from quorate.cluster.state_machine.model import WorkerStatus
@@ -42,10 +41,7 @@ async def enable(replica: Replica, worker_id: str, abilities: Abilities, seconds
     if worker is None or worker.status is WorkerStatus.LOST:
         return
     replay = min(abilities.replay, newest_replay(replica.machine.version))
-    reports_starts = abilities.reports_starts and replica.machine.version >= AT_MOST_ONCE_FROM
-    supported = abilities._replace(replay=replay, reports_starts=reports_starts)
-    if replica.machine.version < ASYNC_SLOTS_FROM:
-        supported = supported._replace(async_types=())
+    supported = abilities._replace(replay=replay)
     if not supported.are_set_on(worker):
         served = (worker.queues, worker.types, worker.tags)
         again = Register(

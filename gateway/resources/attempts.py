@@ -12,7 +12,6 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 
 from quorate.base.values.constants import PAYLOAD_BYTES_MAX, SLOTS_MAX
 from quorate.base.values.payloads import digest_of
-from quorate.base.values.rule_versions import ADVANCING_FROM, AT_MOST_ONCE_FROM
 from quorate.base.values.step_values import STEPS_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
@@ -360,8 +359,6 @@ async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settl
 )
 async def release(call: Call, task_id: str, body: FieldValues) -> Reply[types.Settled]:
     """Return an unfinished task to its queue; the attempt does not count."""
-    if not body[HAS_STARTED]:
-        await call.service.check_rules(AT_MOST_ONCE_FROM, HAS_STARTED.name)
     command = Release(task_id, body[LEASE_TOKEN], started=body[HAS_STARTED])
     return settled_reply(await call.service.propose(command))
 
@@ -381,7 +378,6 @@ async def progress(
 ) -> Reply[types.Settled]:
     """Report the progress of a running task."""
     value, digest = report
-    digest = digest if call.service.rules >= ADVANCING_FROM else None
     command = Report(task_id, *value, checkpoint_digest=digest)
     return settled_reply(await call.service.propose(command))
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
-from quorate.base.values.rule_versions import DECLARATIONS_FROM
 from quorate.cluster.state_machine.flow_control.commands import SetQueue
 from quorate.cluster.state_machine.owners.in_force import Declare, PreviewDeclare, ReportUnapplied
 from quorate.cluster.state_machine.owners.unapplied import FindUnapplied
 from quorate.cluster.state_machine.records.settings import HELD
 from quorate.gateway.access.roles import OPERATE, WORK
 from quorate.gateway.routing.calls import Call
-from quorate.gateway.routing.resource import ALL_QUEUES, OWN_QUEUES, Feature, Resource, fields_of
+from quorate.gateway.routing.resource import ALL_QUEUES, OWN_QUEUES, Resource, fields_of
 from quorate.gateway.schema.outcomes import succeeded
 from quorate.gateway.schema.queries import FRESH
 from quorate.gateway.schema.responses import Reply
@@ -20,7 +19,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 from quorate.protocol.wire.retry_safety import RetrySafety
 
-resource = Resource("/declarations", since=Feature("declarations", DECLARATIONS_FROM))
+resource = Resource("/declarations")
 _post = partial(resource.route, "POST", retry=RetrySafety.ALWAYS, is_audited=False)
 
 _check_name = field_types.text(characters_max=300)

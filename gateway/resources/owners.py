@@ -13,7 +13,7 @@ from quorate.protocol import types
 from quorate.protocol.validation import field_types
 from quorate.protocol.validation.fields import Field, FieldValues, Shape
 
-OF_WORKER = ("worker_lost", "upgrade_pending")  # A request that names a worker can get these.
+OF_WORKER = ("worker_lost",)  # A request that names a worker can get these.
 PROBLEMS = ("owned_by_others", "too_large", *OF_WORKER)  # And one that also names owners.
 
 _check_owners = field_types.list_of(field_types.text(characters_max=255), items_max=OWNERS_MAX)

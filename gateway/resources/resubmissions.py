@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quorate.base.values.rule_versions import AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.resubmitting.commands import (
     Resubmit,
 )
@@ -57,8 +56,6 @@ def _command_of(body: Body) -> Resubmit:
 async def resubmit(call: Call, command: Resubmit) -> Reply[types.Success]:
     """Store a part of a workflow from a backup."""
     await check_replay(call, max([0, *(task.spec.replay for task in command.tasks)]))
-    if any(task.spec.is_at_most_once for task in command.tasks):
-        await call.service.check_rules(AT_MOST_ONCE_FROM, "a task that starts at most once")
     return succeeded(await call.service.propose(replace(command, uploaded_by=owner())))
 
 

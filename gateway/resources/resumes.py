@@ -7,7 +7,6 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import cast
 
-from quorate.base.values.rule_versions import OVERTAKEN_FROM, SETTLING_FROM
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -141,7 +140,7 @@ async def retry(call: Call, task_id: str, body: Options) -> Reply[types.RetriedT
 
 async def resume_one(call: Call, task_id: str, body: Options) -> Reply[types.RetriedTask]:
     """Resume a task. With `from`, the reply names the later signals."""
-    command, service = await _retry_of(call, task_id, *body), call.service
+    command, service = _retry_of(task_id, *body), call.service
     if command.visible or command.results:  # Otherwise the command checks all.
         survey = await resume_previews.survey_task(service, command, is_preview=False)
         if survey.is_encrypted:
@@ -167,7 +166,7 @@ async def get_resume_preview(
 ) -> Reply[types.ResumePreview]:
     """List the steps that a resume runs again, those that stay, and the compensations."""
     with await _as_operator(call, task_id):
-        command = await _retry_of(call, task_id, query)
+        command = _retry_of(task_id, query)
         survey = await resume_previews.survey_task(call.service, command, is_preview=True)
         return Reply(survey.serialize())
 
@@ -214,15 +213,10 @@ def _choices_of(fields: FieldValues) -> dict[str, bool]:
     }
 
 
-async def _retry_of(
-    call: Call, task_id: str, fields: FieldValues, body_format: Format | None = None
-) -> Retry:
+def _retry_of(task_id: str, fields: FieldValues, body_format: Format | None = None) -> Retry:
     start = fields.get(FROM_STEP, None)
     command = Retry.resuming(task_id, start, caller_queues(), **_choices_of(fields))
-    command = settling.with_options(command, fields, body_format)
-    if command.settled:
-        await call.service.check_rules(SETTLING_FROM, "settling a step")
-    return command
+    return settling.with_options(command, fields, body_format)
 
 
 def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
@@ -307,10 +301,6 @@ async def resume_matches(call: Call, command: ActOnTasks) -> Reply[types.Started
 
 
 async def _survey(call: Call, command: ActOnTasks, *, is_preview: bool) -> resume_previews.Survey:
-    if command.accepted:
-        await call.service.check_rules(SETTLING_FROM, "settling a step")
-    if command.takes_overtaken:
-        await call.service.check_rules(OVERTAKEN_FROM, "the option `overtaken`")
     command = replace(command, visible=caller_queues())
     return await resume_previews.survey_matches(call.service, command, is_preview=is_preview)
 

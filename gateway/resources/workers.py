@@ -10,7 +10,6 @@ from quorate.base.values.constants import (
     ASYNC_SLOTS,
     WORKER_TYPES_MAX,
 )
-from quorate.base.values.rule_versions import ASYNC_SLOTS_FROM, AT_MOST_ONCE_FROM
 from quorate.cluster.state_machine.read_only.problems.remaining import CountRemaining, Remaining
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -107,10 +106,6 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.Worker
 async def register(call: Call, registration: Registration) -> Reply[types.Session]:
     """Register a worker, which starts its session."""
     session, options = registration
-    if call.service.rules < AT_MOST_ONCE_FROM:  # The worker repeats it when it asks for tasks.
-        session = replace(session, reports_starts=False)
-    if call.service.rules < ASYNC_SLOTS_FROM:
-        session = replace(session, async_types=())
     allowed = None if options is None else allowed_for_worker(call, options)
     async with registering(call.service.replica, allowed, session.worker_id):
         committed = await call.service.propose(session)
@@ -277,7 +272,6 @@ async def heartbeat(call: Call, worker_id: str, body: FieldValues) -> Reply[type
     """
     service, tokens = call.service, distinct(body[LEASE_TOKENS])
     if body.has(STARTING):
-        await service.check_rules(AT_MOST_ONCE_FROM, STARTING.name)
         starting = distinct(body[STARTING])
         command = Heartbeat(worker_id, starting, service.node_id, names_leases=False)
     else:

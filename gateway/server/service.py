@@ -16,7 +16,7 @@ from typing import Any, Protocol, TypeVar
 
 from quorate.base.errors import QuorateError
 from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
-from quorate.base.values.rule_versions import DECLARATIONS_FROM, NEWEST_VERSION
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Committed, Consistency, QueryResult
 from quorate.cluster.state_machine.audit.recording import Announce
@@ -24,7 +24,6 @@ from quorate.cluster.state_machine.commands import Command, NoteChange, Refused
 from quorate.cluster.state_machine.handlers import COMMANDS
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.messages.sending import Send
-from quorate.cluster.state_machine.owners.disowning import is_of_worker
 from quorate.cluster.state_machine.queries import Query
 from quorate.cluster.state_machine.read_only.event_queries import GetEventSpan
 from quorate.cluster.state_machine.read_only.problems.observations import Observations
@@ -258,8 +257,6 @@ class Service:
             await self.check_rules(since, command.op)
         if self.rules < NEWEST_VERSION and isinstance(command, _WITH_NEW_TASKS):
             await self.check_options(command.tasks)
-        if self.rules < DECLARATIONS_FROM and is_of_worker(command):
-            await self.check_rules(DECLARATIONS_FROM, "a worker's declaration")
         if self.replica.machine.state.of(Maintenance).is_restricting:
             await self._check_restrictions(command)
         if rules := self.replica.machine.state.of(EncryptionRules).by_type:

@@ -27,7 +27,6 @@ from celery.utils.serialization import UnpickleableExceptionWrapper
 from kombu.exceptions import DecodeError, KombuError
 from kombu.utils.compat import detect_environment
 
-from quorate.base import errors
 from quorate.celery.address import parse_address, valid_name
 from quorate.celery.chords import Chord
 from quorate.celery.forgetting import delete_tasks
@@ -73,8 +72,6 @@ class Backend(KeyValueStoreBackend):
 
     def prepare_exception(self, exc: BaseException, serializer: str | None = None) -> Any:
         """Celery stores the `repr` of the exception's arguments, which may show a request."""
-        if type(exc).__module__ == errors.__name__:
-            serializer = "json"  # A pickle would name a module that Quorate 0.10.0 lacks.
         prepared = super().prepare_exception(exc, serializer)
         if isinstance(prepared, dict):
             prepared = run_secrets.get().scrub_value(prepared)

@@ -188,17 +188,6 @@ async def left_to_workers(client: Client, modules: Modules) -> list[str]:
     ]
 
 
-async def overwritten_settings(client: Client, modules: Modules) -> list[Key]:
-    """The limits and queues that were set by hand, and that *modules* declare differently."""
-    existing = await _read_existing(client)
-    return [
-        key
-        for key, (value, _modules) in declared_in(modules).items()
-        if isinstance(value, Declaration) and key in existing
-        if not (existing[key]["owners"] or value.matches(existing[key]))
-    ]
-
-
 async def _steps_of(
     client: Client, plan: _Plan, modules: Modules, options: ApplyOptions
 ) -> list[_Step]:

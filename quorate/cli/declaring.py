@@ -100,14 +100,7 @@ class Declarer:
         except (NotCommitted, OutcomeUnknown):
             raise
         except Exception as error:  # noqa: BLE001 - The program's code may raise anything.
-            code = error.code if isinstance(error, RequestRefused) else None
-            if code in ("upgrade_pending", "not_found"):  # The second is a node of 0.10.0.
-                advice = (
-                    f"until `quorate cluster upgrade`, only `{self._command}` applies declarations"
-                )
-                self._log(logging.INFO if declared_in(self.modules) else logging.DEBUG, advice)
-                return False
-            if code == "worker_lost":
+            if isinstance(error, RequestRefused) and error.code == "worker_lost":
                 return False
             waiting = []
             problem = f"they cannot be applied, and `{self._command} --dry-run` says why"

@@ -34,8 +34,7 @@ from quorate.runtime.django_tests import is_under_test
 if TYPE_CHECKING:
     from quorate.worker.resources import Resource
 
-# Follows the alias in the column `backend` of signals and messages. A relay of 0.10.0 reads only
-# the rows with the plain alias, and would refuse these.
+# Follows the alias in the column `backend` of signals and messages. Stored rows have it.
 _OF_SIGNALS = ":signals"
 
 # For each connection and backend, the rows that the next commit submits in one request.

@@ -1,11 +1,7 @@
 """The signals and messages of a backend's client belong to the transaction that sends them."""
 
-import os
 import pickle
-import subprocess
-import sys
 import uuid
-from pathlib import Path
 
 import pytest
 from django.db import transaction
@@ -21,7 +17,6 @@ from tests.django.test_transactions import (  # noqa: F401 - Two are fixtures.
     with_options,
 )
 from tests.django.test_two_databases import sweep
-from tests.upgrade.released import NotInHistory, unpack
 from tests.waiting import until
 
 # ruff: noqa: F811 - The functions name those fixtures.
@@ -198,39 +193,3 @@ def test_a_pickled_handle_still_follows_transactions(client, ours):
         handle.signal("approved")
 
         assert received(client, handle.id) == []
-
-
-RELEASED_SWEEP = """
-import sys
-sys.path.insert(0, sys.argv[1])
-import django, quorate
-django.setup()
-from quorate.django.interface import task_backends
-
-assert quorate.__file__.startswith(sys.argv[1])
-task_backends["default"].outbox._relay()._sweeps.run(takes_all=True)
-"""
-
-
-def test_a_relay_of_0_10_0_leaves_signals_and_messages(client, ours, shop, database, tmp_path):
-    try:
-        root = unpack("0.10.0", tmp_path / "released")
-    except NotInHistory as error:
-        pytest.skip(str(error))
-    with crashing_after_commit():
-        task_id = tasks.pack.enqueue("tea").id
-        ours.signal(task_id, "approved", 1)
-        ours.send(TICKET, "reply", 2)
-    left = list(OutboxRow.objects.exclude(id=task_id).values())
-    variables = {"SHOP_CLUSTER": shop.url, "SHOP_DATABASE": database}
-
-    subprocess.run(
-        [sys.executable, "-c", RELEASED_SWEEP, root],
-        cwd=Path(__file__).parent,
-        env=os.environ | variables | {"DJANGO_SETTINGS_MODULE": "shop.settings"},
-        check=True,
-    )
-
-    assert (len(left), list(OutboxRow.objects.values())) == (2, left)
-    sweep()
-    assert [received(client, task["id"]) for task in client.tasks(sort="oldest")] == [[1], [2]]

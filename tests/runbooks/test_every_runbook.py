@@ -16,7 +16,7 @@ NO_RUNBOOKS = {
     "single-server.md#backups",  # These two are in `tests/docker/test_single_server.py`.
     "single-server.md#grow-to-three-nodes",
     "troubleshooting.md#other-questions",
-    "upgrading.md#from-090-or-older",  # See `tests/upgrade/test_stopped_clusters.py`.
+    "upgrading.md#from-0100-or-older",  # See `tests/upgrade/test_stopped_clusters.py`.
 }
 
 

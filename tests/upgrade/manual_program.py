@@ -10,6 +10,7 @@ import os
 import sys
 from collections import Counter
 from decimal import Decimal
+from enum import Enum
 from pathlib import Path
 
 import quorate
@@ -160,6 +161,25 @@ async def approve(context: Context) -> str:
     return await context.signal("verdict", str)
 
 
+class Size(Enum):
+    LARGE = 3
+
+
+@task("check_out")
+async def check_out(context: Context, items: list[str]) -> str:
+    await context.step("add a gift", items.append, "gift")
+    size = await context.step("size", lambda: Size.LARGE)
+    await context.submit("thank", repeat.using(delay=600), "thanks")
+    await context.step("payment-url", str, "https://bank.example/7")
+    receipt = await context.step("charge", decline)
+    return f"{items} {size} {receipt}"
+
+
+@task("export", max_attempts=1)
+def export() -> str:
+    return "once"
+
+
 async def reach(handle, status):
     async for each in handle.watch():
         if each["status"] == status:
@@ -227,6 +247,23 @@ async def keep_what_was_sent(client):
         "signal of a failed task": await failed.result(30),
         "undeclared type": await (await client.submit(quote)).result(30),
         "kept setting": (await client.set_queue("mail", weight=2))["max_length"],
+    }
+
+
+async def ask_and_settle(client):
+    handle = await client.submit(check_out, ["tea"])
+    url = await handle.step("payment-url", str, timeout=30)
+    await reach(handle, "failed")
+    await handle.resume(results={"charge#1": "paid by hand"})
+    delayed = await client.submit(export.using(delay=600))
+    await client.run_now(delayed.id)
+    return {
+        "asked step": url,
+        "settled": await handle.result(30),
+        "outliving": [
+            each["data"] async for each in client.tasks(type="repeat", status="scheduled")
+        ],
+        "ended delay": await delayed.result(30),
     }
 
 
@@ -320,11 +357,11 @@ def use_the_blocking_client(url):
 
 HANDLERS = (
     double, notify, fan_out, pay, bill, repeat, join, order, count, sign_up, chat, illustrate, add,
-    book, quote, approve,
+    book, quote, approve, check_out, export,
 )  # fmt: skip
 USES = (
     use_many, end_an_incident, repair, take_locks, run_a_workflow, send_messages, control_the_flow,
-    keep_what_was_sent,
+    keep_what_was_sent, ask_and_settle,
 )  # fmt: skip
 
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
-import signal
 import sys
 import threading
 import time
@@ -260,13 +258,6 @@ async def test_a_released_worker_runs_what_a_new_client_submits_to_a_new_node(
             handle = await client.submit(echo, {"data": 5})
 
             assert await handle.result(timeout=20) == {"data": 5}
-
-            # It reports no starts, so a lease counts as the start even if it never reads it.
-            (session,) = await client.workers()
-            os.kill(worker.pid, signal.SIGSTOP)
-            unread = await client.submit(echo, 1)
-            await client.call("leave", {"id": session["id"]})
-            assert "was cut off after its start" in (await unread.task())["error"]
     finally:
         await worker.kill()
         await ended.wait()

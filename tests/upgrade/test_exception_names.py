@@ -62,15 +62,6 @@ def test_celery_reads_the_pickle_of_an_error_that_has_moved_only_if_it_accepts_p
         backend_for_pickles(accepted="json").decode(released)
 
 
-def test_celery_pickles_no_module_that_the_last_release_lacks():
-    backend = backend_for_pickles()
-
-    stored = backend.encode(backend.prepare_exception(errors.NoQuorum("no leader")))
-
-    assert b"quorate.base" not in stored
-    assert repr(backend.exception_to_python(backend.decode(stored))) == "NoQuorum('no leader')"
-
-
 @pytest.mark.parametrize(
     ("module", "released"),
     [(errors, "quorate.cluster.errors"), (snapshot_frames, "quorate.cluster.snapshots.file")],

@@ -76,6 +76,8 @@ async def test_a_running_cluster_of_the_last_release_must_have_finished_its_own_
     await install(cluster, last, *cluster.places)
     await cluster.wait_ready()
     assert (await cluster.view("node1"))["rules"] == RELEASES[release].rules
+    checking = "check", "quorate.worker.builtin_tasks", "--url", cluster.urls[0]
+    assert "has not finished its last upgrade" in await output_of(QUORATE, *checking)
 
     await install(cluster, QUORATE, "node3")
     report(await refusal_by(cluster, "node3", "quorate cluster upgrade"))

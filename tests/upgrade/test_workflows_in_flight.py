@@ -93,7 +93,7 @@ async def test_workflows_go_on_through_a_rolling_upgrade_on_both_workers(begin, 
 
 
 # The first release with each version of replays, and the last that needs all nodes stopped.
-@with_releases("0.3.0", "0.4.0", "0.5.0", "0.9.0")
+@with_releases("0.3.0", "0.4.0", "0.5.0", "0.10.0")
 async def test_workflows_go_on_after_all_processes_were_stopped_and_upgraded(begin, trees):
     cluster = await begin()
     await cluster.stop()

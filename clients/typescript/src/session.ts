@@ -71,8 +71,6 @@ class Session {
 	/** Overdue leases that got time until the next heartbeat, because the process had stalled. */
 	#spared = new WeakSet<Reports>();
 	#programStalls: Int32Array;
-	/** A node of the last release refuses this field. */
-	#abilities: { starts?: true } = { starts: true };
 
 	constructor({ urls, token, webSocket, encryptionKeys, registration, programStalls }: Start) {
 		this.#programStalls = programStalls;
@@ -170,10 +168,9 @@ class Session {
 		let id = this.#newId();
 		while (!signal.aborted) {
 			try {
-				const parameters = { ...this.#registration, ...this.#abilities, id };
+				const parameters = { ...this.#registration, starts: true, id };
 				return await this.#call({ name: "register", parameters, signal });
 			} catch (error) {
-				if (this.#dropsAbilities(error)) continue;
 				if (hasSessionEnded(error)) id = this.#newId();
 				else if (isFinal(error)) throw error;
 				else if (!signal.aborted) warn(`registration failed, trying again: ${messageOf(error)}`);
@@ -181,14 +178,6 @@ class Session {
 			}
 		}
 		return undefined;
-	}
-
-	/** If a node has refused `starts`, leave it out from now on. */
-	#dropsAbilities(error: unknown): boolean {
-		const errors = error instanceof RequestRefused ? error.problem.errors : undefined;
-		if (!this.#abilities.starts || !errors?.some(({ field }) => field === "starts")) return false;
-		this.#abilities = {};
-		return true;
 	}
 
 	async #keepAlive(session: Registered, ended: AbortController): Promise<void> {
@@ -249,7 +238,7 @@ class Session {
 			}
 			// With the tokens, any node sends the leases of a lost response again.
 			const held = [...this.#runs.keys()];
-			const parameters = { id: session.worker_id, max, lease_tokens: held, ...this.#abilities };
+			const parameters = { id: session.worker_id, max, lease_tokens: held, starts: true };
 			const onPart = () => {
 				this.#arrivingUntil = nowSeconds() + ARRIVING_SECONDS;
 			};
@@ -279,7 +268,6 @@ class Session {
 			} catch (error) {
 				if (hasSessionEnded(error)) ended.abort();
 				if (signal.aborted) return;
-				if (this.#dropsAbilities(error)) continue;
 				warn(`${what} failed, trying again: ${messageOf(error)}`);
 				await sleep(PAUSE_SECONDS);
 			}

@@ -14,19 +14,14 @@ from quorate.base.values.rule_versions import OWNERS_FROM
 from quorate.cluster.state_machine.commands import Command, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.flow_control import changes as flow_control
-from quorate.cluster.state_machine.flow_control.commands import (
-    DeleteLimit,
-    SetLimit,
-    SetQueue,
-    unknown_limit,
-)
+from quorate.cluster.state_machine.flow_control.commands import DeleteLimit, SetQueue, unknown_limit
 from quorate.cluster.state_machine.owners.records import Owners, fenced
 from quorate.cluster.state_machine.records.limit_registry import Limit
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.schedules import changes as schedules
-from quorate.cluster.state_machine.schedules.commands import DeleteSchedule, PutSchedule
+from quorate.cluster.state_machine.schedules.commands import DeleteSchedule
 from quorate.cluster.state_machine.schedules.queries import GetSchedule
 from quorate.cluster.state_machine.schedules.records import Schedule, Schedules
 from quorate.cluster.state_machine.scope import AllQueues, Scope, UsesQueue, UsesRecord
@@ -99,14 +94,6 @@ def disown(state: State, command: Disown) -> Disowned | Refused:
     else:
         flow_control.set_owners(state, item, left)
     return Disowned(left, is_deleted=not left)
-
-
-def is_of_worker(command: object) -> bool:
-    """Whether *command* changes an item, and has a field that needs `DECLARATIONS_FROM`."""
-    if isinstance(command, SetQueue) and command.only_if_missing:
-        return True
-    is_change = isinstance(command, SetQueue | SetLimit | PutSchedule | Disown)
-    return is_change and getattr(command, "worker_id", None) is not None
 
 
 def remaining(owners: Owners, leaving: Owners) -> Owners:

@@ -20,8 +20,8 @@ from typing import Final
 
 FIRST_VERSION: Final = 1  # That of a new cluster, before its first leader raises it.
 # That of the last release. A cluster with older data raises its rules to this before it serves.
-OLDEST_SERVED_VERSION: Final = 11
-OLDEST_SERVED_RELEASE: Final = "0.10.0"  # For messages.
+OLDEST_SERVED_VERSION: Final = 12
+OLDEST_SERVED_RELEASE: Final = "0.11.0"  # For messages.
 NEWEST_VERSION: Final = 13  # The newest version that this program supports.
 
 # Features. Under earlier rules, their commands and fields are refused or ignored, and their records

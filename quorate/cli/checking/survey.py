@@ -95,7 +95,7 @@ class Survey:
         self._count(queues)
         self._check_queue_names(queues, schedules)
         self._check_schedules(schedules)
-        await add_breaks(self.findings, self._client, self._program.handlers, self._modules)
+        await add_breaks(self.findings, self._client)
         chosen_queues = dict.fromkeys(self._queues or [""])  # "" stands for all queues.
         try:
             async with asyncio.TaskGroup() as group:

@@ -38,10 +38,6 @@ ActionName = Literal["cancel", "run_now", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # How many ids one preview request takes.
 _OWES = "a compensation or a shielded step has failed"
-_OTHER_WAITS = {
-    "scheduled": "waits for its time: to end that, run `quorate cluster upgrade` first",
-    "blocked": "is blocked. To see what it waits for: quorate task {id} --steps",
-}
 
 ids_argument = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 all_option = click.option(
@@ -74,11 +70,13 @@ class _Action(NamedTuple):
 
 
 async def _run_one_now(client: Client, task_id: str) -> Row:
-    """End a backoff. The cluster leaves a task that waits for something else as it is."""
+    """End a backoff or a delay. The cluster leaves a blocked task as it is."""
     task = await client.run_now(task_id)
-    if task["status"] in _OTHER_WAITS:
-        reason = _OTHER_WAITS[task["status"]].format(id=task_id)
-        raise _Unchanged(f"nothing was changed, because task {task_id} {reason}")
+    if task["status"] == "blocked":
+        raise _Unchanged(
+            f"nothing was changed, because task {task_id} is blocked. To see what it waits for:"
+            f" quorate task {task_id} --steps"
+        )
     return task
 
 

@@ -81,5 +81,5 @@ async def _create_queue(queue: Declaration, client: Client) -> None:
         if not isinstance(error, Forbidden):
             log.info("cannot create the settings of the queue %s: %s", queue.name, error)
         elif not _LIMITING.isdisjoint(queue.settings):
-            with suppress(RequestRefused):  # It is another team's queue, or the cluster is older.
+            with suppress(RequestRefused):  # It is another team's queue.
                 await client.call("hold_queue", {"queue": queue.name})

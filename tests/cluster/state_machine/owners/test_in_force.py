@@ -8,7 +8,7 @@ from quorate.base.values.timing import Timing
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.flow_control import changes
 from quorate.cluster.state_machine.flow_control.commands import SetLimit, SetQueue
-from quorate.cluster.state_machine.owners.disowning import Disown, Kind, is_of_worker
+from quorate.cluster.state_machine.owners.disowning import Disown, Kind
 from quorate.cluster.state_machine.owners.in_force import (
     Declare,
     PreviewDeclare,
@@ -115,17 +115,6 @@ def test_a_worker_that_has_gone_changes_nothing(driver, command):
     driver.do(Leave("a"))
 
     assert driver.do(command).refusal is Refusal.WORKER_LOST
-
-
-def test_the_new_fields_of_old_commands_are_recognized():
-    commands = (
-        SetQueue("mail", HELD, only_if_missing=True),
-        SetLimit("crm", LimitSettings(1), worker_id="a"),
-        SetLimit("crm", LimitSettings(1), only_if_missing=True),
-        Leave("a"),
-    )
-
-    assert [is_of_worker(command) for command in commands] == [True, True, False, False]
 
 
 @pytest.mark.parametrize("command", [declare("a", "1"), ReportUnapplied("a", "text")])
