@@ -12,6 +12,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import cache
 from importlib.metadata import version
 from typing import NamedTuple
 
@@ -118,7 +119,7 @@ class View:
         self._watchdog = watchdog
         self._loop = asyncio.get_running_loop()
         self._started_at = self._loop.time()
-        self._version = version("quorate")  # Cached, because it is read from a file.
+        self._version = _own_version()
         self._applied_at = self._loop.time()  # When the last timestamped entry was applied.
 
     def entry_applied(self) -> None:
@@ -306,3 +307,8 @@ def _size(storage: Storage, names: Iterable[str]) -> int:
         with contextlib.suppress(OSError):  # The file may have been deleted since it was listed.
             total += storage.size(name)
     return total
+
+
+@cache  # It is read from a file, and tests start many nodes.
+def _own_version() -> str:
+    return version("quorate")

@@ -28,7 +28,7 @@ from quorate.client.portal import Portal
 from quorate.cluster.replica import Replica
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.archive.records import ArchiveSettings
-from quorate.cluster.state_machine.commands import RaiseVersion
+from quorate.cluster.state_machine.commands import Command, RaiseVersion
 from quorate.gateway.access.authenticator import Authenticator
 from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
@@ -352,7 +352,7 @@ async def _node(
     watching = asyncio.create_task(_report_failure(replica))
     try:
         # Enable all features now. Otherwise the leader would enable them only after a delay.
-        await replica.propose(RaiseVersion(NEWEST_VERSION))
+        await propose_first(replica, RaiseVersion(NEWEST_VERSION))
         open_app(app, replica)
         yield replica, gateway.addresses[0][1]
     finally:
@@ -360,6 +360,17 @@ async def _node(
         await _close(gateway)
         await replica.stop()
         replica.free_state()
+
+
+async def propose_first(replica: Replica, command: Command[Any]) -> None:
+    """Commit the first *command* of a single node, without waiting for an election's timers."""
+    driver = replica._parts.driver
+    proposing = asyncio.ensure_future(replica.propose(command))
+    driver.engine.set_election_deadline(0)
+    while not proposing.done():
+        driver.turn()
+        await asyncio.sleep(0)
+    await proposing
 
 
 async def _report_failure(replica: Replica) -> None:

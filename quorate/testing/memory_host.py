@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from concurrent.futures import Executor, ThreadPoolExecutor
+from collections.abc import Callable
+from concurrent.futures import Executor
 from pathlib import Path
 
 from quorate.cluster.host import Frames, RealHost
+from quorate.cluster.raft.log_thread import Done, LogThread
 from quorate.cluster.raft.storage import Storage
 
 
@@ -38,7 +40,7 @@ class MemoryHost(RealHost):
         return MemoryStorage(path)
 
     def open_log_thread(self) -> Executor:
-        return ThreadPoolExecutor(1, thread_name_prefix="log")
+        return _WithoutThread()
 
     async def save(self, storage: Storage, name: str, frames: Frames) -> None:
         draft = storage.open_draft()
@@ -83,6 +85,18 @@ class MemoryStorage:
 
     def close(self) -> None:
         self._files.clear()
+
+
+class _WithoutThread(LogThread):
+    """Does each job on the event loop. Memory never blocks, and a thread would only cost time."""
+
+    def run(self, work: Callable[[], object], done: Done) -> None:
+        try:
+            work()
+        except Exception as error:  # noqa: BLE001 - The job's callback gets it.
+            self._loop.call_soon(done, error)
+        else:
+            self._loop.call_soon(done, None)
 
 
 class _Growing:
