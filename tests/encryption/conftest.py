@@ -4,6 +4,7 @@ import pytest
 
 from quorate import BlockingClient
 from tests.encryption.judge import KEY, VARIABLE
+from tests.worker.cheap_workers import cheap_workers  # noqa: F401 - pytest finds it here.
 
 
 @pytest.fixture(autouse=True)

@@ -7,6 +7,7 @@ import pytest
 
 from quorate import Context, task
 from quorate.pydantic_ai import Output
+from tests.worker.cheap_workers import cheap_workers  # noqa: F401 - pytest finds it here.
 
 
 @pytest.fixture

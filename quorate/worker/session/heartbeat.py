@@ -37,6 +37,7 @@ from quorate.worker.session.lease_board import LeaseBoard
 
 FROZEN_OVERRUN_SECONDS = 60  # How long a retry waits for a worker that does not respond.
 RESTART_SECONDS = 0.5  # The pause before a process that has ended is replaced.
+CAN_USE_PROCESS = not getattr(sys, "frozen", False)  # A frozen program has no Python to start.
 
 log = logging.getLogger(__name__)
 
@@ -114,7 +115,7 @@ class HeartbeatSender:
         self._rest = b""  # The incomplete last line that was read from the socket.
         self._has_replied = False  # Whether the current process or thread has sent a message.
         self._process: subprocess.Popen[bytes] | None = None
-        self._can_use_process = not getattr(sys, "frozen", False)
+        self._can_use_process = CAN_USE_PROCESS
         self._restart: asyncio.TimerHandle | None = None
 
     async def __aenter__(self) -> Self:

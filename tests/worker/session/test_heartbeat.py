@@ -66,6 +66,11 @@ class Ear:
 
 
 @pytest.fixture
+def cheap_workers():
+    """Here a process sends the heartbeats, as it does for users."""
+
+
+@pytest.fixture
 async def client(quorate_cluster: MemoryCluster) -> AsyncIterator[Client]:
     async with Client(quorate_cluster.url) as made:
         yield made
