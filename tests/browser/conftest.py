@@ -1,4 +1,8 @@
-"""Headless Chromium for the tests of web pages."""
+"""Headless Chromium for the tests of web pages, which run only with `QUORATE_TEST_BROWSER=1`.
+
+They use Debian's `chromium`, or the program that `QUORATE_TEST_CHROMIUM` names.
+`QUORATE_TEST_SCREENSHOTS` names a folder for pictures, for people to look at.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +20,23 @@ from tests.browser.patience import PATIENCE_MS
 from tests.browser.visits import OpenTab, Visit
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    """Headless Chromium. If it is not installed, the tests fail."""
+@pytest.fixture(scope="session")
+def chromium() -> str:
+    """The path of Chromium. If it is wanted but not installed, the tests fail."""
+    if not os.environ.get("QUORATE_TEST_BROWSER"):
+        pytest.skip("QUORATE_TEST_BROWSER is not set")
     path = os.environ.get("QUORATE_TEST_CHROMIUM") or shutil.which("chromium")
     if path is None:
         pytest.fail("no chromium is installed: apt-get install -y chromium")
+    return path
+
+
+@pytest.fixture(scope="module")
+def browser(chromium: str) -> Iterator[Browser]:
+    """It ends with each module, because Playwright occupies the event loop of this thread."""
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=path, args=["--no-sandbox", "--disable-gpu"], timeout=PATIENCE_MS
+            executable_path=chromium, args=["--no-sandbox", "--disable-gpu"], timeout=PATIENCE_MS
         )
         yield browser
         browser.close()

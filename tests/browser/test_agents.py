@@ -1,6 +1,5 @@
-"""The example's chat and its timeline, in a real browser. `QUORATE_TEST_BROWSER=1` runs this."""
+"""The example's chat and its timeline, in a real browser."""
 
-import os
 import re
 import socket
 import threading
@@ -14,10 +13,6 @@ from examples.support.agent import chat, refund
 from examples.support.web import app
 from tests.browser.test_approvals import answer
 from tests.browser.visits import HOSTILE, take_picture
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 
 @pytest.fixture

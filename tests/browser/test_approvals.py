@@ -1,6 +1,4 @@
-"""An agent's approvals, in a real browser. `QUORATE_TEST_BROWSER=1` runs these tests."""
-
-import os
+"""An agent's approvals, in a real browser."""
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
@@ -12,10 +10,6 @@ from tests.pydantic_ai.conftest import start
 from tests.pydantic_ai.scripted import Script, echo
 
 __all__ = ["start"]
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 
 def refund(order: int, reason: str) -> str:
@@ -58,7 +52,6 @@ def test_each_call_is_shown_and_answered(visit, quorate_cluster, start, scheme, 
     assert opened.errors == []
 
 
-@pytest.mark.integration
 def test_an_encrypted_call_shows_only_its_tool(visit, quorate_cluster, start):
     handle = start(agent(encrypt=True), replay=False)
     quorate_cluster.run_until_idle()

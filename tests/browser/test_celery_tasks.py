@@ -1,18 +1,10 @@
-"""Celery tasks in the dashboard, in a real browser. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""Celery tasks in the dashboard, in a real browser."""
 
-import os
-
-import pytest
 from celery import Celery
 from playwright.sync_api import expect
 
 from tests.browser.visits import take_picture
 from tests.celery.conftest import WAIT, Site
-
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(not os.environ.get("QUORATE_TEST_BROWSER"), reason="it needs a browser"),
-]
 
 
 def test_hidden_arguments_appear_only_on_request(visit, quorate_cluster):

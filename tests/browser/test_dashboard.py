@@ -1,9 +1,8 @@
-"""The dashboard in a real browser, on real nodes. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""The dashboard in a real browser, on real nodes."""
 
 from __future__ import annotations
 
 import itertools
-import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,10 +25,6 @@ from tests.chaos.sample_records import hostile_record
 from tests.intervals import DECADE
 from tests.ports import next_base
 from tests.waiting import wait_until
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 PAGES = (
     *("", "queues", "failures", "tasks", "types", "tenants", "schedules", "workflows"),

@@ -1,15 +1,9 @@
-"""A page in a real browser continues to follow `/events` after its node has restarted.
-
-`QUORATE_TEST_BROWSER=1` runs it, see `test_report_in_a_browser.py`.
-"""
+"""A page in a real browser continues to follow `/events` after its node has restarted."""
 
 from __future__ import annotations
 
-import os
-import shutil
 from pathlib import Path
 
-import pytest
 from playwright.async_api import async_playwright
 
 from quorate.cluster.replica import Replica
@@ -18,12 +12,6 @@ from quorate.gateway.app import create_app, open_app
 from quorate.gateway.server.listener import serve
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from tests.ports import next_port
-
-pytestmark = [
-    pytest.mark.skipif(
-        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-    ),
-]
 
 FOLLOW = """() => new Promise((resolve) => {
   const source = new EventSource("/events?from=start");
@@ -35,7 +23,9 @@ FOLLOW = """() => new Promise((resolve) => {
 CONNECTING = 0
 
 
-async def test_an_event_source_goes_on_once_the_node_has_loaded_its_state(tmp_path: Path) -> None:
+async def test_an_event_source_goes_on_once_the_node_has_loaded_its_state(
+    chromium: str, tmp_path: Path
+) -> None:
     settings = ReplicaSettings(
         node_id="node1",
         members={"node1": f"127.0.0.1:{next_port()}"},
@@ -44,10 +34,9 @@ async def test_an_event_source_goes_on_once_the_node_has_loaded_its_state(tmp_pa
     )
     app = create_app(defaults=SubmitDefaults())
     runner = await serve(app, "127.0.0.1", 0)
-    path = os.environ.get("QUORATE_TEST_CHROMIUM") or shutil.which("chromium")
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(
-            executable_path=path, args=["--no-sandbox", "--disable-gpu"]
+            executable_path=chromium, args=["--no-sandbox", "--disable-gpu"]
         )
         page = await browser.new_page()
         await page.goto(f"http://127.0.0.1:{runner.addresses[0][1]}/livez")

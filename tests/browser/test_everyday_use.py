@@ -1,7 +1,6 @@
-"""What developers ask of the dashboard every day. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""What developers ask of the dashboard every day."""
 
 import asyncio
-import os
 import time
 
 import pytest
@@ -15,10 +14,6 @@ from quorate.gateway.statistics.versions import DIFFERENCE_MS_MIN
 from quorate.protocol.wire.ids import new_id
 from tests.browser.visits import HOSTILE, take_picture
 from tests.worker.test_doubts import DOUBT, WRAPPED, failing
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 
 @pytest.fixture

@@ -1,6 +1,5 @@
 """The progress bars of a fan-out move, in the manual's page and in the dashboard."""
 
-import os
 from threading import Semaphore
 
 import pytest
@@ -9,10 +8,6 @@ from playwright.sync_api import expect
 from quorate import task
 from tests.browser.visits import take_picture
 from tests.manual.pages import block
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 PAGE = "docs/workflows/children.md"
 QUARTER_MS = 120_000

@@ -1,6 +1,5 @@
-"""The dashboard reads messages as nodes write them. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""The dashboard reads messages as nodes write them."""
 
-import os
 from pathlib import Path
 from urllib.parse import quote
 from uuid import uuid4
@@ -10,10 +9,6 @@ from celery.exceptions import Ignore, Retry
 
 from quorate.celery.requests import _outcome_of
 from quorate.cluster.state_machine.workflows.steps.child_retries import Obstacle
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 SOURCE = Path(__file__).resolve().parents[2] / "gateway" / "dashboard" / "frozen_texts.js"
 

@@ -1,9 +1,8 @@
-"""The dashboard for people with one and with two grants. `QUORATE_TEST_BROWSER=1` runs these tests.
+"""The dashboard for people with one and with two grants.
 
 They find the pages by following links, and the buttons on those pages, so new ones are covered.
 """
 
-import os
 import re
 from fnmatch import fnmatch
 from pathlib import Path
@@ -19,10 +18,6 @@ from tests.browser.teams import Teams, secrets_in
 from tests.browser.test_login import log_in
 from tests.browser.visits import take_picture
 from tests.waiting import until
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 GRANTS = {
     "billing": (["operate", "submit"], ["billing.*"]),
@@ -140,7 +135,6 @@ def test_the_person_of_the_manual_mends_billing_and_watches_the_rest(teams, visi
     assert ann.press("Resume all") == "Resume 4 tasks in billing.eu?"  # With two failed children.
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("name", PEOPLE)
 def test_each_page_opens_and_each_button_does_what_it_says(teams, visit, name):
     person, pressed = Person(teams, visit, name), set()
@@ -161,7 +155,6 @@ def test_each_page_opens_and_each_button_does_what_it_says(teams, visit, name):
     assert (len(pressed) > 25) == (name not in ("monitor", "reader"))
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("name", [each for each in PEOPLE if "-" in each])
 def test_a_further_grant_takes_nothing_away(teams, visit, name):
     person = Person(teams, visit, name)

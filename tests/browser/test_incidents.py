@@ -1,7 +1,5 @@
 """An incident in the dashboard: its groups, searches and actions, and pages that wait."""
 
-import os
-
 import pytest
 from playwright.sync_api import expect
 
@@ -11,9 +9,6 @@ from tests.browser.test_dashboard import PAGES
 from tests.browser.visits import take_picture
 from tests.cli.commands.test_incidents import BANK, break_bank, work
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 EXACT = {"id": 2**64 - 1, "low": -(2**63), "one": 1.0, "zero": -0.0, "blob": b"\xff"}
 
 

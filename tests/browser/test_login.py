@@ -1,8 +1,7 @@
-"""The dashboard of nodes that need a token. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""The dashboard of nodes that need a token."""
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -15,9 +14,6 @@ from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
 from tests.browser.visits import HOSTILE, take_picture
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 expect.set_options(timeout=PATIENCE_MS)
 
 

@@ -1,17 +1,10 @@
-"""The dashboard leads to all of a long list. `QUORATE_TEST_BROWSER=1` runs these tests."""
-
-import os
+"""The dashboard leads to all of a long list."""
 
 import pytest
 from playwright.sync_api import expect
 
 from quorate import Submission
 from tests.cli.commands.test_listings import block, fail, lease
-
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(not os.environ.get("QUORATE_TEST_BROWSER"), reason="it needs a browser"),
-]
 
 
 def test_queues_have_a_next_page(visit, quorate_cluster, client):

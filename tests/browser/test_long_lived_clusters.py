@@ -1,20 +1,13 @@
-"""The dashboard after weeks, upgrades and damage. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""The dashboard after weeks, upgrades and damage."""
 
-import os
 import re
 from datetime import timedelta
 
-import pytest
 from playwright.sync_api import expect
 
 from tests.browser.visits import take_picture
 from tests.lone_node import node
 from tests.waiting import until
-
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(not os.environ.get("QUORATE_TEST_BROWSER"), reason="it needs a browser"),
-]
 
 
 def test_a_week_is_shown_and_compared_with_the_week_before(visit, quorate_cluster, client):

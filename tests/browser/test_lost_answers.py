@@ -1,6 +1,5 @@
 """Buttons whose request is executed, but whose answer does not reach the page."""
 
-import os
 import re
 import time
 from uuid import UUID
@@ -14,12 +13,7 @@ from tests.browser.teams import Teams
 from tests.browser.visits import take_picture
 from tests.waiting import until
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-    ),
-]
+pytestmark = pytest.mark.slow
 
 COPY = ("tasks/<mail failed>", "Run again with other data")
 RUN = ("schedules/mail", "Run")

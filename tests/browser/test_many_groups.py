@@ -21,7 +21,6 @@ from tests.served_nodes import certificate
 from tests.typescript import conftest as typescript
 from tests.typescript.project import ROOT, Runtime
 
-pytestmark = pytest.mark.integration
 project = typescript.project
 
 GROUPS = ["staff", *(f"{number:0115}" for number in range(199))]  # Just within the limit.

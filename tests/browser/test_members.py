@@ -14,13 +14,6 @@ from tests.browser.visits import take_picture
 from tests.ports import next_base
 from tests.tokens import write_tokens
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.skipif(
-        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-    ),
-]
-
 
 @pytest.fixture
 def secret(tmp_path):

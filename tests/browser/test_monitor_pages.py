@@ -1,11 +1,9 @@
-"""The dashboard with the role `monitor`. `QUORATE_TEST_BROWSER=1` runs this test."""
+"""The dashboard with the role `monitor`."""
 
 import asyncio
-import os
 import re
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
 from playwright.sync_api import expect
 
 from quorate.testing.cluster import MemoryCluster
@@ -13,10 +11,6 @@ from tests.browser.patience import PATIENCE_MS
 from tests.browser.test_login import log_in
 from tests.marked_cluster import Marked
 from tests.tokens import write_tokens
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 LINKS = """() => [...document.querySelectorAll('a[href^="#/"]')].map((a) => a.hash)"""
 

@@ -6,7 +6,6 @@ and then the problems that it has caused. When it goes on, it ends the trouble.
 
 import asyncio
 import json
-import os
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -23,10 +22,6 @@ from tests.browser.test_symptoms import metrics_of
 from tests.browser.visits import HOSTILE, take_picture
 from tests.deploy.recordings import check_firing
 from tests.waiting import until
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 LONG = {"initial": 86_400, "max": 86_400, "jitter": 0}
 LEVELS = {"bad": "error", "warn": "warning", "accent": "notice"}

@@ -1,6 +1,5 @@
 """No button repeats a payment, a cancel holds, and a preview says only what applies."""
 
-import os
 from collections import Counter
 
 import pytest
@@ -13,9 +12,6 @@ from tests.browser.visits import HOSTILE, take_picture
 from tests.runs_by_hand import child, refunding_order, run_next
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 DAY = 86_400
 CHARGE = "charge " + HOSTILE.replace(":", "").replace("#", "").replace("/", "")[:-1]
 

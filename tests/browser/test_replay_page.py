@@ -1,6 +1,5 @@
 """The replay of a simulated run, in a browser."""
 
-import os
 import re
 
 import pytest
@@ -10,9 +9,6 @@ from quorate.chaos.exercises.runs import FIGURE_8
 from quorate.chaos.exercises.starters.commit import is_committed
 from quorate.chaos.simulation.replay.page import page
 
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 MARKUP = "</script><img src=x> $title"
 
 

@@ -1,8 +1,4 @@
-"""The report of a run in a real browser: wide and narrow, in light and dark mode.
-
-`QUORATE_TEST_BROWSER=1` runs them, with Debian's chromium or the one named in
-QUORATE_TEST_CHROMIUM. QUORATE_TEST_SCREENSHOTS names a folder for pictures, for people to look at.
-"""
+"""The report of a run in a real browser: wide and narrow, in light and dark mode."""
 
 from __future__ import annotations
 
@@ -18,10 +14,6 @@ from quorate.chaos.report import Record, page
 from tests.browser.contrast import CONTRAST_MIN, LEAST_CONTRAST
 from tests.browser.patience import PATIENCE_MS
 from tests.chaos.sample_records import broken_record, held_record, hostile_record
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 RECORDS = (held_record, broken_record, hostile_record)
 WIDTHS = (400, 1400)
@@ -67,7 +59,6 @@ def open_page(browser: Browser, tmp_path: Path) -> Iterator[Open]:
         each.view.context.close()
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("scheme", SCHEMES)
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("make", RECORDS, ids=lambda make: make.__name__)

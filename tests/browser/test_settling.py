@@ -1,7 +1,5 @@
 """The buttons at a step settle it in a resume."""
 
-import os
-
 import pytest
 from playwright.sync_api import expect
 
@@ -9,13 +7,6 @@ from tests.browser.test_step_keys import confirm, offers
 from tests.browser.visits import take_picture
 from tests.worker.steps.shop import Shop
 from tests.worker.steps.test_settling import flagging, mailing, stopped
-
-pytestmark = [
-    pytest.mark.skipif(
-        not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-    ),
-    pytest.mark.integration,
-]
 
 
 @pytest.fixture

@@ -94,14 +94,12 @@ def test_a_person_logs_in_acts_under_their_name_and_logs_out(tab, url):
     assert tab.evaluate("sessionStorage.length") == 0
 
 
-@pytest.mark.integration
 def test_a_name_is_shown_as_text(tab, url):
     log_in(tab, url, "eve")
 
     expect(tab.locator(".person")).to_contain_text("sso/%3Cimg%20src=x")
 
 
-@pytest.mark.integration
 def test_a_person_without_a_rule_is_told_so(tab, url):
     log_in(tab, url, "guest")
 
@@ -124,7 +122,6 @@ def test_a_login_with_a_wrong_state_is_refused(tab, url):
     assert (tab.evaluate("sessionStorage.token"), urlsplit(tab.url).query) == (None, "")
 
 
-@pytest.mark.integration
 def test_the_terminal_logs_in_with_the_browser(tab, url, command_line, tmp_path):
     port = next_port()
     # This program opens nothing, so the test follows the printed address.
@@ -141,7 +138,6 @@ def test_the_terminal_logs_in_with_the_browser(tab, url, command_line, tmp_path)
     assert command_line.run("whoami", **variables).stdout.startswith("sso/ann@example.com\n")
 
 
-@pytest.mark.integration
 def test_neither_a_renewal_nor_a_new_login_loses_the_page(visit, tmp_path):
     with Issuer() as issuer:
         issuer.life_seconds = 10
@@ -216,7 +212,6 @@ def test_duplicated_tabs_share_a_refresh_token_that_is_valid_once(browser, tmp_p
         assert not any(each in left for each in (*issuer.refresh_tokens, seen[-1][-20:]))
 
 
-@pytest.mark.integration
 def test_a_renewal_never_changes_the_person(browser, tmp_path):
     with own_login(browser, tmp_path) as (issuer, tab):
         expect(tab.get_by_text("sso/ann")).to_be_visible()
@@ -226,7 +221,6 @@ def test_a_renewal_never_changes_the_person(browser, tmp_path):
         assert issuer.paths.count("/token") == 2
 
 
-@pytest.mark.integration
 def test_a_promised_iss_must_come_with_the_code(browser, tmp_path):
     promise = {"authorization_response_iss_parameter_supported": True}
     with own_login(browser, tmp_path, described=promise) as (issuer, tab):
@@ -234,7 +228,6 @@ def test_a_promised_iss_must_come_with_the_code(browser, tmp_path):
         assert "/token" not in issuer.paths
 
 
-@pytest.mark.integration
 def test_a_person_sees_their_claims_as_text(tab, url):
     log_in(tab, url, "eve")
 

@@ -1,7 +1,5 @@
 """Each button that resumes keeps the step keys, unless the user chooses to start over."""
 
-import os
-
 import pytest
 from playwright.sync_api import expect
 
@@ -9,10 +7,6 @@ from tests.browser.visits import take_picture
 from tests.cli.commands import test_resume
 from tests.waiting import until
 from tests.worker.steps.test_kept_keys import Shop
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 
 def confirm(tab):

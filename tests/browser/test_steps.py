@@ -1,7 +1,6 @@
-"""Workflows in the dashboard, in a real browser. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""Workflows in the dashboard, in a real browser."""
 
 import itertools
-import os
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
@@ -10,10 +9,6 @@ from playwright.sync_api import expect
 from quorate import task
 from tests.browser.visits import HOSTILE, take_picture
 from tests.runs_by_hand import child, limited_agent, run_next
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 
 @pytest.fixture

@@ -1,10 +1,8 @@
-"""Support finds a document in a named cluster. `QUORATE_TEST_BROWSER=1` runs this test."""
+"""Support finds a document in a named cluster."""
 
 import asyncio
-import os
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
 from playwright.sync_api import expect
 
 from quorate import BlockingClient
@@ -14,10 +12,6 @@ from tests.browser.visits import take_picture
 from tests.conftest import one_node
 from tests.marked_cluster import Marked, marker
 from tests.tokens import write_tokens
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 NAME = "production <i>EU</i>"
 

@@ -4,7 +4,6 @@ Each case causes one trouble on a node, yields, and then ends the trouble.
 """
 
 import json
-import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -17,10 +16,6 @@ from quorate import Submission, task
 from tests.browser.visits import take_picture
 from tests.deploy.recordings import check_firing
 from tests.worker.steps.test_mending import Billing
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 OVER_AN_HOUR = 3_660
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,10 +10,6 @@ from playwright.sync_api import Browser, Page
 
 from quorate.testing.cluster import MemoryCluster
 from tests.browser.patience import PATIENCE_MS
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 CALL = """async ([name, values]) => {
   const script = document.querySelector("script[type=module]").src;

@@ -1,7 +1,6 @@
-"""Where workflows wait, in a real browser. `QUORATE_TEST_BROWSER=1` runs these tests."""
+"""Where workflows wait, in a real browser."""
 
 import itertools
-import os
 from datetime import timedelta
 
 import pytest
@@ -15,10 +14,6 @@ from tests.runs_by_hand import child, refunding_order, run_next
 from tests.worker.steps.test_mending import Billing
 
 __all__ = ["guarded"]
-
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("QUORATE_TEST_BROWSER"), reason="QUORATE_TEST_BROWSER is not set"
-)
 
 
 @task("expenses.review")
