@@ -1,6 +1,5 @@
 """An agent's approvals, in a real browser."""
 
-import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 from pydantic_ai import Tool
@@ -26,21 +25,18 @@ def answer(tab, verb):
     tab.get_by_role("dialog").get_by_role("button", name=verb).click()
 
 
-@pytest.mark.parametrize(
-    ("scheme", "width"), [("light", 1280), pytest.param("dark", 360, marks=pytest.mark.integration)]
-)
-def test_each_call_is_shown_and_answered(visit, quorate_cluster, start, scheme, width):
+def test_each_call_is_shown_and_answered(visit, quorate_cluster, start):
     handle = start(agent(), replay=False)
     quorate_cluster.run_until_idle()
-    size = {"width": width, "height": 900}
-    opened = visit(quorate_cluster.url, viewport=size, color_scheme=scheme)
+    size = {"width": 360, "height": 900}
+    opened = visit(quorate_cluster.url, viewport=size, color_scheme="dark")
     tab = opened.open("tasks")
     tab.get_by_role("link", name="Review refund").click()
     card = tab.get_by_role("region", name="Approval")
 
     expect(card).to_contain_text('"order": 7')
-    take_picture(tab, f"approval-{width}-{scheme}")
-    assert tab.evaluate("document.documentElement.scrollWidth") <= width
+    take_picture(tab, "approval")
+    assert tab.evaluate("document.documentElement.scrollWidth") <= 360
     assert tab.locator("#main img, #main script").count() == 0
     assert [(each["id"], each["nodes"]) for each in Axe().run(tab).response["violations"]] == []
     answer(tab, "Approve")

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import itertools
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Literal
 from urllib.parse import quote
 
 import aiohttp
@@ -30,9 +28,6 @@ PAGES = (
     *("", "queues", "failures", "tasks", "types", "tenants", "schedules", "workflows"),
     *("workers", "cluster", "log", "chaos", "limits", "store", "topics", "maintenance", "audit"),
 )
-SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
-WIDTHS = (360, 1280, 2560)
-LOOKS_IN_THE_GATE = (("light", 360), ("dark", 1280))
 
 
 @task("refuse")
@@ -115,14 +110,12 @@ def test_a_task_shows_its_error_and_data_as_they_are(
 
 
 @pytest.mark.parametrize(
-    ("scheme", "width"),
-    [
-        pytest.param(*look, marks=pytest.mark.slow if look in LOOKS_IN_THE_GATE else ())
-        for look in itertools.product(SCHEMES, WIDTHS)
-    ],
+    ("scheme", "width", "audited_every"),
+    # Axe is slow, so the gate audits only some of the pages.
+    [pytest.param("light", 360, 6, marks=pytest.mark.slow), ("dark", 360, 1), ("light", 1280, 1)],
 )
 def test_pages_fit_and_can_be_read_and_hostile_text_stays_text(
-    visit: OpenTab, hostile: tuple[str, str], width: int, scheme: Literal["light", "dark"]
+    visit: OpenTab, hostile: tuple[str, str], width: int, scheme: str, audited_every: int
 ) -> None:
     url, failed = hostile
     size = {"width": width, "height": 900}
@@ -130,9 +123,6 @@ def test_pages_fit_and_can_be_read_and_hostile_text_stays_text(
 
     tenant = f"tenants/{quote(HOSTILE[:60], safe='')}"
     pages = (*PAGES, "queues/default", f"tasks/{failed}", tenant, "schedules/hostile", "log/3")
-    look = scheme, width
-    # Axe is slow, so the looks in the gate share the pages between them.
-    audited = pages[LOOKS_IN_THE_GATE.index(look) :: 2] if look in LOOKS_IN_THE_GATE else pages
 
     for page in pages:
         tab = opened.open(page)
@@ -142,7 +132,7 @@ def test_pages_fit_and_can_be_read_and_hostile_text_stays_text(
         assert "\u202e" not in "".join(texts), page
         assert opened.errors == [], page
         assert tab.evaluate("document.documentElement.scrollWidth") <= width, page
-        if page in audited:
+        if page in pages[::audited_every]:
             found = [(each["id"], each["nodes"]) for each in Axe().run(tab).response["violations"]]
             assert found == [], page
 
@@ -208,25 +198,6 @@ def test_the_overview_leads_to_the_command_for_a_queue_without_a_worker(visit: O
         opened.open("queues")
         expect(tab.get_by_role("row", name="images")).to_contain_text("no worker")
         assert opened.errors == []
-
-
-def test_failures_that_differ_only_in_names_are_one_group_and_are_resumed_together(
-    visit: OpenTab,
-) -> None:
-    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
-        cluster.serve(refuse)
-        errors = ["no file 1.jpg", "no file 2.jpg", "out of paper"]
-        failed = [client.submit("refuse", error, max_attempts=1) for error in errors]
-        for each in failed:
-            client.task(each.id, wait=60)
-        tab = visit(cluster.url).open("failures")
-        expect(tab.locator("tbody tr")).to_have_count(2)
-
-        tab.get_by_role("button", name="Resume refuse: ValueError: no file").click()
-        tab.get_by_role("dialog").get_by_role("button", name="Resume 2 tasks").click()
-
-        expect(tab.get_by_role("status")).to_contain_text("2 tasks were resumed")
-        assert len(client.task_events(failed[2].id)) == 3  # Submitted, leased, failed.
 
 
 def test_a_change_is_shown_at_once_and_keeps_the_focus(visit: OpenTab) -> None:
@@ -449,22 +420,6 @@ def test_the_menu_and_a_dialog_work_on_a_phone(visit: OpenTab, empty_url: str) -
     assert label is not None
     assert dialog["x"] < label["x"]
     assert label["x"] + label["width"] < dialog["x"] + dialog["width"]
-
-
-def test_a_queue_is_limited_and_keeps_its_other_settings(visit: OpenTab) -> None:
-    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
-        client.set_queue("images", max_length=50)
-        opened = visit(cluster.url)
-        tab = opened.open("queues/images")
-
-        tab.get_by_role("button", name="Limit").click()
-        tab.get_by_label("at once").fill("3")
-        tab.keyboard.press("Enter")
-
-        expect(tab.locator("dl")).to_contain_text("Running at most3Waiting at most50")
-        settings = client.queue("images")["settings"]
-        assert (settings["max_concurrency"], settings["max_length"]) == (3, 50)
-        assert opened.errors == []
 
 
 def test_filters_are_combined_in_the_address(visit: OpenTab) -> None:

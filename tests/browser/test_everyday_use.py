@@ -7,11 +7,12 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
-from quorate import Context, GiveUp, StepFailed, task
+from quorate import Context, GiveUp, task
 from quorate.cluster.state_machine.maintenance.mode import BeginMaintenance
 from quorate.cluster.state_machine.operations.commands import PurgeQueue
 from quorate.gateway.statistics.versions import DIFFERENCE_MS_MIN
 from quorate.protocol.wire.ids import new_id
+from tests.browser.scenes import parent_of_a_compensated_child
 from tests.browser.visits import HOSTILE, take_picture
 from tests.worker.test_doubts import DOUBT, WRAPPED, failing
 
@@ -155,25 +156,7 @@ def test_a_workflow_is_resumed_from_the_step_that_failed(opened, quorate_cluster
 
 
 def test_a_child_that_has_compensated_is_started_over(opened, quorate_cluster, client):
-    divisors = [0, 1]
-
-    @task("saga", max_attempts=1)
-    async def saga(context: Context) -> None:
-        try:
-            await context.step("charge", lambda: 1 / divisors.pop(0))
-        except StepFailed:
-            await context.step("release", int)
-            raise
-
-    @task("order")
-    async def order(context: Context) -> None:
-        await context.step("pay", saga)
-
-    quorate_cluster.serve(order, saga)
-    handle = client.submit(order)
-    handle.ended(timeout=30)
-    handle.resume()
-    handle.ended(timeout=30)
+    handle = parent_of_a_compensated_child(quorate_cluster, client)
     tab = opened.open(f"tasks/{handle.id}")
 
     tab.get_by_role("button", name="Resume the child pay#1").click()

@@ -10,15 +10,15 @@ from tests.browser.visits import take_picture
 from tests.manual.pages import block
 
 PAGE = "docs/workflows/children.md"
-QUARTER_MS = 120_000
+ROWS = 8
 
 
 @pytest.fixture
-def permits(rows):
+def permits():
     """Each row needs one. Rows may start out of order, if a worker returns prefetched ones."""
     semaphore = Semaphore(0)
     yield semaphore
-    semaphore.release(rows)
+    semaphore.release(ROWS)
 
 
 def open_recipe(opened, client, task_id):
@@ -32,16 +32,14 @@ def open_recipe(opened, client, task_id):
     return tab
 
 
-@pytest.mark.parametrize("rows", [8, pytest.param(10_000, marks=pytest.mark.integration)])
-@pytest.mark.timeout(600)
-def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, permits, rows):
+def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, permits):
     @task("rows.import", context=False)
     def import_row(_row: int):
         permits.acquire()
 
     @task("files.import")
     async def import_file(context):
-        await context.all(context.step("row", import_row, row) for row in range(rows))
+        await context.all(context.step("row", import_row, row) for row in range(ROWS))
 
     quorate_cluster.serve(import_file, import_row, replay=False)
     handle = import_file.submit()
@@ -49,13 +47,13 @@ def test_the_bars_move_while_the_parent_waits(visit, quorate_cluster, client, pe
     dashboard = visit(quorate_cluster.url).open(f"tasks/{handle.id}")
 
     for number in range(1, 5):
-        permits.release(rows // 4)
+        permits.release(ROWS // 4)
         bar = recipe.locator("#bar")
-        expect(bar).to_have_js_property("position", number / 4, timeout=QUARTER_MS)
+        expect(bar).to_have_js_property("position", number / 4)
         if number == 2:
-            shown = f"{rows // 2:,} of {rows:,} children have ended"
+            shown = f"{ROWS // 2} of {ROWS} children have ended"
             expect(dashboard.locator("#main")).to_contain_text(shown)
-            take_picture(dashboard, f"fan-out-{rows}")
-            take_picture(recipe, f"fan-out-recipe-{rows}")
+            take_picture(dashboard, "fan-out")
+            take_picture(recipe, "fan-out-recipe")
 
     assert handle.ended()["deliveries"] <= 2

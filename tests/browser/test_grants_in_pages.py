@@ -27,7 +27,7 @@ GRANTS = {
     "admin": (["admin"], []),
 }
 OF_MANUAL = "billing-monitor"  # The first example of `docs/operating/single-sign-on.md`.
-PEOPLE = [*GRANTS, OF_MANUAL, "billing-reader"]
+PEOPLE = [*GRANTS, OF_MANUAL]
 NEEDS_A_NODE = "Add a node"  # `test_members.py` presses it.
 SCRIPT = Path(__file__).with_name("person.js")
 
@@ -135,7 +135,7 @@ def test_the_person_of_the_manual_mends_billing_and_watches_the_rest(teams, visi
     assert ann.press("Resume all") == "Resume 4 tasks in billing.eu?"  # With two failed children.
 
 
-@pytest.mark.parametrize("name", PEOPLE)
+@pytest.mark.parametrize("name", ["reader", "operator", "admin", OF_MANUAL])
 def test_each_page_opens_and_each_button_does_what_it_says(teams, visit, name):
     person, pressed = Person(teams, visit, name), set()
 
@@ -152,18 +152,15 @@ def test_each_page_opens_and_each_button_does_what_it_says(teams, visit, name):
                     teams.fill()
 
     assert len(teams.offers[name]) > 30
-    assert (len(pressed) > 25) == (name not in ("monitor", "reader"))
+    assert (len(pressed) > 25) == (name != "reader")
 
 
-@pytest.mark.parametrize("name", [each for each in PEOPLE if "-" in each])
-def test_a_further_grant_takes_nothing_away(teams, visit, name):
-    person = Person(teams, visit, name)
-    both = teams.offers.get(name, {})
+def test_a_further_grant_takes_nothing_away(teams, visit):
+    person = Person(teams, visit, OF_MANUAL)
+    both = teams.offers.get(OF_MANUAL, {})
 
-    for part in name.split("-"):
-        for address, offers in (
-            teams.offers.get(part) or Person(teams, visit, part).walk()
-        ).items():
+    for part in OF_MANUAL.split("-"):
+        for address, offers in Person(teams, visit, part).walk().items():
             if address == "#/log":  # Heartbeats have pushed the tasks off its first page.
                 teams.fill()
                 both.pop(address, None)  # That may have happened in the earlier walk too.

@@ -13,8 +13,6 @@ from tests.browser.teams import Teams
 from tests.browser.visits import take_picture
 from tests.waiting import until
 
-pytestmark = pytest.mark.slow
-
 COPY = ("tasks/<mail failed>", "Run again with other data")
 RUN = ("schedules/mail", "Run")
 SIGNAL = ("tasks/<mail blocked>", "Send mail")
@@ -87,7 +85,13 @@ def test_a_refused_change_has_changed_nothing(quorate_cluster, teams, visit):
 
 
 @pytest.mark.parametrize(
-    ("action", "made"), [(COPY, "id"), (RUN, "id"), (SIGNAL, "step"), (ALL, "operation")]
+    ("action", "made"),
+    [
+        pytest.param(COPY, "id", marks=pytest.mark.slow),
+        (RUN, "id"),
+        (SIGNAL, "step"),
+        (ALL, "operation"),
+    ],
 )
 def test_a_request_that_arrives_twice_has_one_effect(quorate_cluster, teams, visit, action, made):
     tab, answers = asking(visit(quorate_cluster.url), teams, action), []

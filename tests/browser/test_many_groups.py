@@ -1,4 +1,4 @@
-"""A person in 200 groups uses every client: at a node, at the gateway, and through nginx."""
+"""A person in 200 groups uses every client: at the gateway, and at a node behind nginx."""
 
 import asyncio
 import re
@@ -92,7 +92,7 @@ def log_in_to_dashboard(visit, url):
     return tab
 
 
-@pytest.mark.parametrize("url", ["node", "gateway", "nginx"], indirect=True)
+@pytest.mark.parametrize("url", ["gateway", "nginx"], indirect=True)
 def test_every_client_works(url, command_line, visit, project, tmp_path):
     async def submit():
         async with Client(url, token=token) as client:

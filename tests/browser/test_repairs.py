@@ -1,52 +1,16 @@
 """No button repeats a payment, a cancel holds, and a preview says only what applies."""
 
-from collections import Counter
-
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
-from quorate import task
+from tests.browser.scenes import CHARGE, Bank
 from tests.browser.test_step_keys import confirm, offers
-from tests.browser.visits import HOSTILE, take_picture
+from tests.browser.visits import take_picture
 from tests.runs_by_hand import child, refunding_order, run_next
 from tests.waiting import until
 
 DAY = 86_400
-CHARGE = "charge " + HOSTILE.replace(":", "").replace("#", "").replace("/", "")[:-1]
-
-
-class Bank:
-    """It books each key once, and loses its answers while it is `broken`."""
-
-    def __init__(self, cluster):
-        self.cluster, self.booked, self.broken = cluster, {}, {"charge"}
-
-        def call(context, name):
-            self.booked[context.step_key] = name
-            if name in self.broken:
-                raise ConnectionError("the bank answered 500")
-
-        @task("order", max_attempts=1)
-        async def order(context):
-            try:
-                await context.step("reserve", call, context, "reserve")
-                await context.step(CHARGE, call, context, "charge")
-            except Exception:
-                raise  # A failure is left for a person.
-            except BaseException:
-                await context.step("refund", call, context, "refund")
-                raise
-
-        @task("month")
-        async def month(context):
-            await context.step("ann", order)
-
-        cluster.serve(order, month)
-
-    def settle(self):
-        self.cluster.run_until_idle(raise_failures=False)
-        return Counter(self.booked.values())
 
 
 @pytest.fixture
@@ -113,12 +77,7 @@ def test_a_dead_letter_is_cancelled(visit, quorate_cluster, client, bank, page, 
 def test_a_cancel_of_many_says_that_a_refund_is_owed_and_only_a_resume_is_offered(
     visit, quorate_cluster, client, bank, is_selected
 ):
-    bank.broken.add("refund")
-    order = client.submit("order")
-    bank.settle()
-    order.cancel()
-    bank.settle()
-    bank.broken = set()
+    order = bank.owe_a_refund(client)
     opened = visit(quorate_cluster.url)
     tab = opened.open("tasks?status=failed" if is_selected else "failures")
     if is_selected:
@@ -134,25 +93,19 @@ def test_a_cancel_of_many_says_that_a_refund_is_owed_and_only_a_resume_is_offere
     assert (bank.settle()["refund"], order.status()) == (1, "cancelled")
 
 
-@pytest.mark.parametrize("width", [360, 1280])
 def test_a_resume_finishes_a_cancel_and_only_starting_over_overrides_it(
-    visit, quorate_cluster, client, bank, width
+    visit, quorate_cluster, client, bank
 ):
-    bank.broken.add("refund")
-    order = client.submit("order")
-    bank.settle()
-    order.cancel()
-    bank.settle()
-    bank.broken = set()
-    opened = visit(quorate_cluster.url, viewport={"width": width, "height": 900})
+    order = bank.owe_a_refund(client)
+    opened = visit(quorate_cluster.url, viewport={"width": 360, "height": 900})
     tab = opened.open(f"tasks/{order.id}")
     dialog = tab.get_by_role("dialog")
 
     expect(tab.locator("#main")).to_contain_text("finishes its cancellation")
-    take_picture(tab, f"cancel-owed-page-{width}")
+    take_picture(tab, "cancel-owed-page")
     press(tab, "Resume")
     expect(dialog).to_contain_text("only finishes its cancellation")
-    take_picture(tab, f"cancel-owed-{width}")
+    take_picture(tab, "cancel-owed")
     confirm(tab)
     expect(tab.get_by_role("heading", level=1)).to_contain_text("cancelled")
     assert bank.settle() == {"reserve": 1, "charge": 1, "refund": 1}
@@ -160,13 +113,13 @@ def test_a_resume_finishes_a_cancel_and_only_starting_over_overrides_it(
     press(tab, "Resume")
     assert offers(tab) == ["Go forward past refund#1…", "Start over with new keys…"]
     expect(dialog.locator("form button")).to_have_text(["Close"])
-    take_picture(tab, f"cancelled-{width}")
+    take_picture(tab, "cancelled")
     dialog.get_by_role("button", name="Start over").click()
     dialog.get_by_role("radio", name=CHARGE).check()
-    take_picture(tab, f"cancelled-step-{width}")
+    take_picture(tab, "cancelled-step")
     dialog.get_by_role("button", name="Continue").click()
     expect(dialog).to_contain_text(f"With new keys: {CHARGE}")
-    take_picture(tab, f"cancelled-back-{width}")
+    take_picture(tab, "cancelled-back")
     assert dialog.evaluate("(box) => box.scrollWidth - box.clientWidth") == 0
     assert (dialog.locator("img, script").count(), Axe().run(tab).violations_count) == (0, 0)
     dialog.get_by_role("button", name="Start over the task").click()

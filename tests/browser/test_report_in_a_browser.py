@@ -59,8 +59,7 @@ def open_page(browser: Browser, tmp_path: Path) -> Iterator[Open]:
         each.view.context.close()
 
 
-@pytest.mark.parametrize("scheme", SCHEMES)
-@pytest.mark.parametrize("width", WIDTHS)
+@pytest.mark.parametrize(("width", "scheme"), list(zip(WIDTHS, SCHEMES, strict=True)))
 @pytest.mark.parametrize("make", RECORDS, ids=lambda make: make.__name__)
 def test_a_page_fits_is_quiet_and_asks_nobody(
     open_page: Open, make: Callable[[], Record], width: int, scheme: str

@@ -94,12 +94,6 @@ def test_a_person_logs_in_acts_under_their_name_and_logs_out(tab, url):
     assert tab.evaluate("sessionStorage.length") == 0
 
 
-def test_a_name_is_shown_as_text(tab, url):
-    log_in(tab, url, "eve")
-
-    expect(tab.locator(".person")).to_contain_text("sso/%3Cimg%20src=x")
-
-
 def test_a_person_without_a_rule_is_told_so(tab, url):
     log_in(tab, url, "guest")
 
@@ -231,6 +225,7 @@ def test_a_promised_iss_must_come_with_the_code(browser, tmp_path):
 def test_a_person_sees_their_claims_as_text(tab, url):
     log_in(tab, url, "eve")
 
+    expect(tab.locator(".person")).to_contain_text("sso/%3Cimg%20src=x")
     tab.get_by_title("Show the claims of your token").click()
 
     expect(tab.get_by_role("dialog")).to_contain_text("rules of the issuer sso: 1.")

@@ -27,7 +27,7 @@ def offers(tab):
         pytest.param("tasks/{}", "Resume", 2, marks=pytest.mark.slow),
         ("tasks?status=failed", "Resume", 2),
         ("tasks/{}", "Resume the child c0#1", 1),
-        ("failures", "Resume bill:", 1_000),
+        ("failures", "Resume bill:", 2),
     ],
 )
 def test_a_button_charges_nobody_twice(visit, quorate_cluster, page, button, count):

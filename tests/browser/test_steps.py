@@ -1,53 +1,24 @@
 """Workflows in the dashboard, in a real browser."""
 
-import itertools
-
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
-from quorate import task
-from tests.browser.visits import HOSTILE, take_picture
+from tests.browser.scenes import compensated_saga, order_with_all_steps
+from tests.browser.visits import take_picture
 from tests.runs_by_hand import child, limited_agent, run_next
 
 
 @pytest.fixture
 def order(client, quorate_cluster):
-    """The id of a task with steps of every kind. It waits for a signal."""
-    task_id = client.submit("order", depends_on=[client.submit("quote")], notify="alert").id
-    quorate_cluster.advance(60)
-    run_next(client, "quote")
-    labels = [child(f"label#{number}", "label") for number in (1, 2, 3)]
-    raised = {"type": HOSTILE, "traceback": HOSTILE, "attributes": {HOSTILE: HOSTILE}}
-    run_next(
-        client,
-        "order",
-        {"name": "reserve#1", "result": {"shelf": HOSTILE}},
-        {"name": f"{HOSTILE}{'w' * 80}#1", "error": HOSTILE, "exception": raised},
-        *labels,
-        {"name": "timeout:ok?/#1", "sleep": 86_400},
-        until=["signal:ok?/#1"],
-    )
-    quorate_cluster.advance(120)
-    run_next(client, "label", error="out of paper")
-    run_next(client, "label", child("print#1", "print"), until=["print#1"])
-    client.signal(task_id, "note", HOSTILE)
-    run_next(client, "order", until=["signal:ok?/#1"])  # That signal has woken it.
-    quorate_cluster.advance(60)
-    return task_id
+    return order_with_all_steps(quorate_cluster, client)
 
 
 def step(tab, name):
     return tab.locator(".steps .toggle", has_text=name).first
 
 
-@pytest.mark.parametrize(
-    ("scheme", "width"),
-    [
-        pytest.param(*look, marks=() if look == ("dark", 360) else pytest.mark.integration)
-        for look in itertools.product(("light", "dark"), (360, 1280))
-    ],
-)
+@pytest.mark.parametrize(("scheme", "width"), [("dark", 360), ("light", 1280)])
 def test_open_steps_fit_and_stay_text(visit, quorate_cluster, order, scheme, width):
     size = {"width": width, "height": 900}
     opened = visit(quorate_cluster.url, viewport=size, color_scheme=scheme)
@@ -124,22 +95,7 @@ def test_a_thousand_children_are_folded_and_failures_are_shown(visit, quorate_cl
 
 
 def test_a_task_that_has_compensated_shows_its_compensations(visit, client, quorate_cluster):
-    name = HOSTILE.replace(":", "").replace("#", "")
-
-    @task("saga", max_attempts=1)
-    async def saga(context):
-        await context.step(name, bool, context.deliveries > 1)
-        await context.sleep("rest", 1)
-        try:
-            await context.step("charge", divmod, 1, 0)
-        finally:
-            await context.step("release", int)
-
-    quorate_cluster.serve(saga)
-    handle = client.submit(saga)
-    assert handle.ended()["error"].startswith("steps_changed")
-    handle.resume(accept=[f"{name}#1"])  # This leaves a warning.
-    quorate_cluster.advance(2)
+    handle = compensated_saga(quorate_cluster, client)
     opened = visit(quorate_cluster.url)
     tab = opened.open(f"tasks/{handle.id}")
 

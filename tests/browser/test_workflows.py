@@ -1,52 +1,25 @@
 """Where workflows wait, in a real browser."""
 
-import itertools
-from datetime import timedelta
-
 import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
 from quorate import BlockingClient, task
+from tests.browser.scenes import waiting_workflows
 from tests.browser.test_login import guarded, log_in
-from tests.browser.visits import HOSTILE, take_picture
-from tests.runs_by_hand import child, refunding_order, run_next
+from tests.browser.visits import take_picture
+from tests.runs_by_hand import refunding_order, run_next
 from tests.worker.steps.test_mending import Billing
 
 __all__ = ["guarded"]
 
 
-@task("expenses.review")
-async def review(context):
-    await context.step("ask", int)
-    return await context.signal("approval", timeout=timedelta(days=2))
-
-
 @pytest.fixture
 def reviews(client, quorate_cluster):
-    """Workflows that wait at steps of several kinds. Returns those that wait for an approval."""
-    for type_, name in ("orders.fulfil", "cool-off"), ("w" * 120, f"{HOSTILE}{'w' * 90}"):
-        client.submit(type_)
-        run_next(client, type_, {"name": f"{name}#1", "sleep": 3_600}, until=[f"{name}#1"])
-    client.submit(HOSTILE)
-    run_next(client, HOSTILE, until=[f"signal:{HOSTILE}#1"])
-    album = client.submit("albums.publish")
-    children = [child(f"resize#{number}", "resize") for number in range(1, 61)]
-    run_next(client, "albums.publish", *children, until=[each["name"] for each in children])
-    client.submit("albums.announce", depends_on=[album])
-    quorate_cluster.serve(review)
-    handles = [review.submit() for _ in range(3)]
-    quorate_cluster.run_until_idle()
-    return handles
+    return waiting_workflows(quorate_cluster, client)
 
 
-@pytest.mark.parametrize(
-    ("scheme", "width"),
-    [
-        pytest.param(*look, marks=() if look == ("light", 360) else pytest.mark.integration)
-        for look in itertools.product(("light", "dark"), (360, 1280))
-    ],
-)
+@pytest.mark.parametrize(("scheme", "width"), [("light", 360), ("dark", 1280)])
 @pytest.mark.usefixtures("reviews")
 def test_waits_and_children_fit_and_stay_text(visit, quorate_cluster, scheme, width):
     size = {"width": width, "height": 900}
@@ -124,42 +97,40 @@ def test_a_reader_gets_neither_buttons_nor_advice_about_them(visit, guarded):
             expect(main).not_to_contain_text(word)
 
 
-@pytest.mark.parametrize("width", [360, pytest.param(1280, marks=pytest.mark.integration)])
-def test_a_dialog_says_what_an_action_reaches(visit, quorate_cluster, client, width):
+def test_a_dialog_says_what_an_action_reaches(visit, quorate_cluster, client):
     orders = [refunding_order(client) for _ in range(3)]
-    opened = visit(quorate_cluster.url, viewport={"width": width, "height": 800})
+    opened = visit(quorate_cluster.url, viewport={"width": 360, "height": 800})
 
     tab = opened.open(f"tasks/{orders[0]}")
     tab.get_by_role("button", name="Cancel", exact=True).click()
     expect(tab.get_by_role("dialog")).to_contain_text("and its 2 children; 1 is compensating")
-    take_picture(tab, f"reach-cancel-{width}")
+    take_picture(tab, "reach-cancel")
     tab.keyboard.press("Escape")
     for order in orders:
         client.cancel(order, force=True)
     tab = opened.open("tasks?type=order")
     tab.get_by_role("button", name="Delete", exact=True).click()
     expect(tab.get_by_role("dialog")).to_contain_text("3 workflows and their 9 children")
-    take_picture(tab, f"reach-delete-{width}")
+    take_picture(tab, "reach-delete")
     tab.get_by_role("button", name="Delete 12 tasks").click()
 
     expect(tab.locator("#notices")).to_contain_text("deleted")
-    take_picture(tab, f"reach-deleted-{width}")
+    take_picture(tab, "reach-deleted")
     assert (list(client.tasks()), opened.errors) == ([], [])
 
 
-@pytest.mark.parametrize("width", [1280, pytest.param(360, marks=pytest.mark.integration)])
 def test_a_failed_child_is_found_and_resumed_while_its_sibling_waits(
-    visit, client, quorate_cluster, width
+    visit, client, quorate_cluster
 ):
     billing = Billing(quorate_cluster, client)
     billing.begin("ann", "bob", "slow")
     client.pause_queue("default")
-    opened = visit(quorate_cluster.url, viewport={"width": width, "height": 900})
+    opened = visit(quorate_cluster.url, viewport={"width": 1280, "height": 900})
     tab = opened.open("")
     expect(tab.locator(".problems")).to_contain_text("2 children of workflows have")
     tab.get_by_role("link", name="no address").click()
     expect(tab.get_by_role("table", name="Failed children")).to_contain_text("no address")
-    take_picture(tab, f"failed-children-{width}")
+    take_picture(tab, "failed-children")
     opened.open(f"tasks/{billing.id}")
 
     tab.get_by_role("button", name="Resume the child ann#1").click()
@@ -168,11 +139,11 @@ def test_a_failed_child_is_found_and_resumed_while_its_sibling_waits(
     rows = tab.get_by_role("table", name="Children").get_by_role("row")
     expect(rows).to_contain_text(["no address", "paused", "waits for the signal go"])
     assert Axe().run(tab).violations_count == 0
-    take_picture(tab, f"children-{width}")
+    take_picture(tab, "children")
     client.cancel(billing.id, force=True)
     tab.get_by_role("button", name="Resume the child bob#1").click()
     expect(tab.get_by_role("dialog")).to_contain_text("was cancelled")
-    take_picture(tab, f"resume-refused-{width}")
+    take_picture(tab, "resume-refused")
     expect(tab.get_by_role("dialog").get_by_role("button")).to_have_text(["Close"])
 
 
