@@ -1,9 +1,8 @@
 """The project and the node that the TypeScript tests share, and their encryption key."""
 
-import fcntl
 import json
 import os
-import shutil
+from functools import cache
 
 import pytest
 
@@ -15,23 +14,17 @@ from tests.typescript.faulty_proxy import faulty_proxy
 from tests.typescript.project import KEY, ROOT, Project
 
 
-@pytest.fixture(scope="session")
-def project(request, tmp_path_factory):
-    """The first process of a test run builds it, and each gets a copy."""
-    shared = tmp_path_factory.getbasetemp()
-    if hasattr(request.config, "workerinput"):  # This is a process of pytest-xdist.
-        shared = shared.parent
-    record = shared / "typescript.json"
-    with (shared / "typescript.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not record.exists():
-            built = Project(tmp_path_factory.mktemp("built"))
-            built.build(archive=os.environ.get("QUORATE_TEST_ARCHIVE"))  # Set by `make release`.
-            record.write_text(json.dumps([str(built.directory), built.archive]))
-    project = Project(tmp_path_factory.mktemp("typescript"))
-    directory, project.archive = json.loads(record.read_text())
-    shutil.copytree(directory, project.directory, symlinks=True, dirs_exist_ok=True)
+@cache
+def built(make_folder):
+    project = Project(make_folder("typescript"))
+    project.build(archive=os.environ.get("QUORATE_TEST_ARCHIVE"))  # Set by `make release`.
     return project
+
+
+@pytest.fixture(scope="session")
+def project(tmp_path_factory):
+    """Each module that imports this fixture would build the project again, without the cache."""
+    return built(tmp_path_factory.mktemp)
 
 
 @pytest.fixture(autouse=True)

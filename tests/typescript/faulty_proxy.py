@@ -66,6 +66,17 @@ NAMES = {
 HEADERS = ("accept", "authorization", "content-type", "prefer", "quorate-cluster-id")
 
 
+def with_each_fault():
+    """Pairs of a language and a key of `PASSING`.
+
+    Node.js 20 uses HTTP, and the other runtimes a WebSocket. Bun and Deno differ from Node.js only
+    in what they do with a broken connection.
+    """
+    pairs = [(language, kind) for language in ("python", "node") for kind in PASSING]
+    pairs += [("node24", kind) for kind in PASSING if PASSING[kind].code or kind == "proxy-502"]
+    return pairs + [(name, "lost-response") for name in ("node24", "bun", "deno")]
+
+
 class FaultyProxy:
     url: str
 

@@ -28,10 +28,7 @@ COMMANDS = {
         "--allow-write",
     ],
 }
-RUNTIMES = [
-    "node",
-    *(pytest.param(name, marks=pytest.mark.integration) for name in ("node24", "bun", "deno")),
-]
+RUNTIMES = ["node", "node24", "bun", "deno"]
 # None of the programs may ask for updates or send reports.
 OFFLINE = {"DENO_NO_UPDATE_CHECK": "1", "DO_NOT_TRACK": "1", "npm_config_update_notifier": "false"}
 

@@ -11,13 +11,16 @@ from quorate import BlockingClient, QuorateError, Submission, decrypt
 from quorate.client.known_cluster import KnownCluster, OtherCluster
 from quorate.testing import MemoryCluster
 from tests.typescript import handlers, rule_handlers
-from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
-from tests.typescript.project import COMMANDS, Runtime
+from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault, with_each_fault
+from tests.typescript.project import Runtime
 
 pytestmark = pytest.mark.integration
 
-everywhere = pytest.mark.parametrize("language", ["python", *COMMANDS])
-in_typescript = pytest.mark.parametrize("language", COMMANDS)
+in_both = pytest.mark.parametrize("language", ["python", "node24"])
+# Without a flag, `node` has no WebSocket.
+over_each_transport = pytest.mark.parametrize("language", ["python", "node", "node24"])
+# The runtimes differ in whether they send a request again by themselves.
+everywhere = pytest.mark.parametrize("language", ["python", "node", "node24", "bun", "deno"])
 # rule_client.ts has the same calls.
 CALLS = {
     "submit": lambda client, queue: client.submit("parked", queue=queue).is_duplicate,
@@ -81,8 +84,7 @@ def cancelled(client):
     return client.submit(handlers.parked).cancel()["id"]
 
 
-@everywhere
-@pytest.mark.parametrize("kind", PASSING)
+@pytest.mark.parametrize(("language", "kind"), with_each_fault())
 def test_a_call_is_repeated_and_takes_effect_once(connect, client, proxy, kind):
     call, queue = connect(), str(uuid4())
     counted, parked = client.submit(handlers.count, 3).id, client.submit(handlers.parked).id
@@ -106,7 +108,7 @@ def test_a_call_is_repeated_and_takes_effect_once(connect, client, proxy, kind):
     assert first.parameters["id"] == second.parameters["id"]
 
 
-@everywhere
+@in_both
 def test_a_result_that_could_not_be_stored_is_an_error(connect, client):
     handle = client.submit(handlers.anything, {"$unreadable": "too large", "output": None})
 
@@ -133,7 +135,7 @@ def test_a_retry_is_repeated_only_if_it_was_not_executed(connect, client, proxy,
             assert outcome == (("OutcomeUnknown", 1) if fault.is_executed else ("pending", 2))
 
 
-@everywhere
+@in_both
 def test_a_resume_sends_the_steps_that_it_settles(connect, client, proxy):
     assert connect()("settle", "parked", cancelled(client)) == "invalid"  # It has no such steps.
 
@@ -143,7 +145,7 @@ def test_a_resume_sends_the_steps_that_it_settles(connect, client, proxy):
     assert list(results["charge"]) == ["$encrypted"]  # These clients have a key.
 
 
-@everywhere
+@over_each_transport
 def test_a_refusal_is_left_to_the_caller(connect, proxy):
     call = connect()
     for fault in (Fault(429, "queue_full"), Fault(403, "forbidden"), INTERNAL):
@@ -152,7 +154,7 @@ def test_a_refusal_is_left_to_the_caller(connect, proxy):
         assert (call("submit", "any"), len(proxy.requests("submit"))) == (fault.code, 1)
 
 
-@everywhere
+@in_both
 def test_nodes_that_are_down_do_not_hide_why_another_refuses(connect, proxy, free_port):
     call = connect(*(f"http://127.0.0.{host}:{free_port}" for host in (1, 2)), patience=3)
     assert call("submit", "any") is False
@@ -161,7 +163,7 @@ def test_nodes_that_are_down_do_not_hide_why_another_refuses(connect, proxy, fre
     assert call("submit", "any") == "cluster_full"
 
 
-@everywhere
+@over_each_transport
 def test_in_the_end_the_error_says_whether_a_call_may_have_been_executed(connect, proxy):
     call = connect(patience=3)
     assert call("submit", "any") is False
@@ -173,7 +175,7 @@ def test_in_the_end_the_error_says_whether_a_call_may_have_been_executed(connect
     assert (unexecuted, call("submit", "any")) == ("NoQuorum", "OutcomeUnknown")
 
 
-@everywhere
+@over_each_transport
 def test_a_dead_node_is_passed_over(connect, client, free_port):
     queue = str(uuid4())
 
@@ -182,7 +184,7 @@ def test_a_dead_node_is_passed_over(connect, client, free_port):
     assert stored(client, queue) == 1
 
 
-@everywhere
+@over_each_transport
 def test_a_client_follows_a_restore_and_does_not_return(connect, client, proxy):
     call, queue, outcomes = connect(patience=3), str(uuid4()), []
     with MemoryCluster() as restored, BlockingClient(restored.url) as other:
@@ -219,7 +221,8 @@ def test_both_languages_accept_the_same_clusters(project):
         assert json.loads(line) == [obstacle(known, *each) for each in run]
 
 
-@in_typescript  # Python's calls use the WebSocket, whose replies have no headers.
+# Python's calls use the WebSocket, whose replies have no headers.
+@pytest.mark.parametrize("language", ["node24", "bun", "deno"])
 def test_without_websockets_a_client_uses_http_and_obeys_retry_after(connect, proxy):
     proxy.passes_websockets, proxy.faults["submit"] = False, Fault(429, retry_after="1")
 
@@ -229,7 +232,7 @@ def test_without_websockets_a_client_uses_http_and_obeys_retry_after(connect, pr
     assert second.at - first.at > 0.9
 
 
-@everywhere
+@in_both
 def test_a_repeated_submission_may_have_other_declared_options(connect, client):
     queue, task_id = str(uuid4()), str(uuid4())
     call = connect()

@@ -30,8 +30,9 @@ async def read_until(process, text):
         assert line, "the program has ended"
 
 
-@pytest.mark.parametrize("name", RUNTIMES)
-@pytest.mark.parametrize("faults", [("kill", "freeze"), ("freeze", "kill")], ids="-".join)
+@pytest.mark.parametrize(
+    ("name", "faults"), [("node", ("kill", "freeze")), ("bun", ("freeze", "kill"))]
+)
 async def test_each_task_is_stored_once_and_a_stream_stays_whole(
     project, start_cluster, tmp_path, monkeypatch, name, faults
 ):
@@ -61,8 +62,7 @@ async def test_each_task_is_stored_once_and_a_stream_stays_whole(
     assert seen["values"] == list(range(TASKS))
 
 
-@pytest.mark.parametrize("name", RUNTIMES[:2])
-@pytest.mark.parametrize("fault", ["kill", "freeze"])
+@pytest.mark.parametrize(("name", "fault"), [("node", "kill"), ("node24", "freeze")])
 async def test_a_worker_keeps_its_leases_and_its_output_when_its_node_fails(
     project, start_cluster, fault, name
 ):

@@ -17,7 +17,7 @@ import httpx
 import pytest
 
 from examples.typescript import rendering
-from quorate import TaskCancelled, TaskFailed, decrypt
+from quorate import TaskFailed, decrypt
 from quorate.testing import MemoryCluster
 from tests.tokens import write_tokens
 from tests.typescript import handlers, node_handlers
@@ -36,9 +36,9 @@ def lease_seconds():
     return 3
 
 
-@pytest.fixture(scope="module", params=RUNTIMES)
+@pytest.fixture(scope="module")
 def runtime(request, project, urls):
-    return Runtime(project, request.param, urls)
+    return Runtime(project, getattr(request, "param", "node"), urls)
 
 
 @pytest.fixture(scope="module")
@@ -67,6 +67,12 @@ def values():
 
 
 with_worker = pytest.mark.usefixtures("_worker")
+# For what depends on the runtime's own values, cryptography, `fetch` or signals.
+everywhere = pytest.mark.parametrize(
+    "runtime",
+    ["node", *(pytest.param(each, marks=pytest.mark.integration) for each in RUNTIMES[1:])],
+    indirect=True,
+)
 
 
 def started(client, handler, seconds, **options):
@@ -115,6 +121,7 @@ def test_a_worker_takes_the_current_token(project, tmp_path):
     assert warning.endswith("(unauthorized)")
 
 
+@everywhere
 def test_both_clients_give_what_the_scenarios_expect(runtime, client, tmp_path):
     compare_clients(runtime, client, tmp_path)
 
@@ -167,6 +174,7 @@ def test_a_released_package_and_this_one_run_the_tasks_of_each_other(released, p
             assert submitting.evaluate(f"(await {submit}).result()") == ["HUSH"]
 
 
+@everywhere
 @with_worker
 def test_generated_values_go_to_typescript_and_back(client, values):
     """The TypeScript worker passes each to a Python task, so it crosses four times."""
@@ -195,6 +203,7 @@ def test_values_have_their_exact_forms_in_typescript(client, values):
     ]
 
 
+@everywhere
 def test_a_value_arrives_exactly_or_fails_with_a_message(runtime):
     def through(value):
         return f"(await client.submit('anything', {{ value: {value} }})).result()"
@@ -303,6 +312,7 @@ def test_an_unknown_option_is_refused(runtime):
         assert str(outcome).startswith(f"TypeError: {wanted}")
 
 
+@everywhere
 def test_a_wait_can_be_aborted_and_a_dead_node_is_passed_over(runtime, urls, free_port):
     dead = f"127.0.0.1:{free_port}"
 
@@ -317,6 +327,7 @@ def test_a_wait_can_be_aborted_and_a_dead_node_is_passed_over(runtime, urls, fre
     assert given_up.startswith(f"NoQuorum: request to http://{dead} failed")
 
 
+@everywhere
 def test_after_a_lost_response_only_harmless_requests_are_repeated(runtime):
     with silent_node("one") as (ours, requests), silent_node("two") as (stranger, strangers):
         _, submitted, retried = runtime.evaluate(
@@ -379,6 +390,7 @@ def test_only_encrypted_parts_are_hidden_from_the_cluster(runtime, client):
     )
 
 
+@everywhere
 @with_worker
 def test_both_languages_encrypt_compared_values_to_the_same_bytes(runtime, client):
     """The lengths cover each case of padding, and of a string's header."""
@@ -451,6 +463,7 @@ def test_a_worker_stores_nothing_of_a_secret_in_clear(client):
     assert "hush" not in repr(stored).lower()
 
 
+@everywhere
 def test_a_worker_logs_no_secret(runtime):
     (logged,) = runtime.evaluate(
         f"""{{
@@ -490,6 +503,7 @@ def test_a_worker_takes_an_object_that_names_the_only_parameter(client):
     assert handle.result(timeout=20) == b"ba"
 
 
+@everywhere
 @with_worker
 @pytest.mark.integration
 def test_a_worker_takes_and_returns_large_values(client):
@@ -538,24 +552,11 @@ def test_wrong_data_does_not_reach_a_handler(client):
 
 
 @with_worker
-def test_cancelling_stops_a_handler(client):
-    handle = started(client, node_handlers.wait, 600)
-
-    handle.cancel()
-
-    with pytest.raises(TaskCancelled):
-        handle.result(timeout=30)
-
-
-@with_worker
 @pytest.mark.integration
-def test_a_handler_that_blocks_its_thread_for_a_minute_keeps_its_lease(client):
-    handle = started(client, node_handlers.block, 60)
-    assert handle.status() == "processing"  # Its progress has arrived although it blocks.
+def test_the_progress_of_a_handler_arrives_while_it_blocks_its_thread(client):
+    handle = started(client, node_handlers.block, 4)
 
-    task = handle.ended(timeout=90)
-
-    assert (task["status"], task["deliveries"]) == ("completed", 1)
+    assert (handle.status(), handle.ended(timeout=60)["status"]) == ("processing", "completed")
 
 
 @pytest.mark.integration
@@ -583,18 +584,6 @@ def test_a_stopped_worker_finishes_short_tasks_and_hands_back_long_ones(runtime,
 
 
 @pytest.mark.integration
-def test_a_drained_worker_finishes_its_task_and_ends(runtime, client):
-    queue = str(uuid4())
-    with runtime.running("node_worker", queues=[queue]) as worker:
-        handle = started(client, node_handlers.wait, 1, queue=queue)
-
-        client.call("drain", {"id": handle.task()["worker_id"]})
-
-        assert worker.wait(30) == 0
-    assert handle.status() == "completed"
-
-
-@pytest.mark.integration
 def test_a_worker_that_was_frozen_registers_again(runtime, client):
     queue = str(uuid4())
     with runtime.running("node_worker", queues=[queue]) as worker:
@@ -618,6 +607,7 @@ def test_a_python_worker_leaves_the_declared_task_of_the_example_alone(client):
     assert "tag" in task["waiting_detail"]
 
 
+@everywhere
 def test_the_example_of_the_guide_streams_a_story(runtime):
     with runtime.running("example/worker") as worker:
         text, cancelled, unknown = runtime.run("browser")

@@ -12,7 +12,7 @@ from tests.typescript.project import RUNTIMES, Runtime
 pytestmark = pytest.mark.integration
 
 everywhere = pytest.mark.parametrize("name", RUNTIMES)
-with_websocket = pytest.mark.parametrize("name", ["node-websocket", *RUNTIMES[1:]])
+on_node = pytest.mark.parametrize("name", ["node"])
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def runtime(project, name, urls):
     return Runtime(project, name, urls)
 
 
-@everywhere
+@on_node
 def test_typescript_reads_what_python_has_meant(runtime):
     assert runtime.evaluate(
         "(await client.submit('pay', { cents: 100 })).result()",
@@ -33,7 +33,7 @@ def test_typescript_reads_what_python_has_meant(runtime):
     ]
 
 
-@everywhere
+@on_node
 def test_checking_a_recursive_union_reads_each_term_equally_often(runtime):
     program = """{
         const inner = { anyOf: [{ $ref: 'and' }, { $ref: 'or' }, { type: 'null' }] };
@@ -94,7 +94,7 @@ def test_no_answer_comes_from_a_cache(runtime):
     ) == [["no-store"]]
 
 
-@everywhere
+@on_node
 def test_a_cancel_names_the_compensations_that_go_on(runtime, client):
     handle = client.submit(handlers.undo)
     next(task for task in handle.watch() if task["status"] == "blocked")
@@ -107,8 +107,9 @@ def test_a_cancel_names_the_compensations_that_go_on(runtime, client):
     assert spared == handle.cancel()["spared"]
 
 
-@with_websocket
-@pytest.mark.parametrize("count", [50, pytest.param(1_200, marks=pytest.mark.integration)])
+@pytest.mark.parametrize(
+    ("name", "count"), [("node-websocket", 50), ("node24", 1_200), ("bun", 1_200), ("deno", 50)]
+)
 def test_concurrent_calls_share_a_connection(project, name, proxy, count):
     (results,) = Runtime(project, name, [proxy.url]).evaluate(
         f"""{{
@@ -127,8 +128,7 @@ def test_concurrent_calls_share_a_connection(project, name, proxy, count):
         assert sum(each.is_http for each in proxy.requests(call)) < count / 5
 
 
-@pytest.mark.integration
-@with_websocket
+@pytest.mark.parametrize("name", ["node-websocket", *RUNTIMES[1:]])
 def test_concurrent_calls_each_use_their_own_token(project, name, tmp_path):
     tokens = write_tokens(tmp_path / "tokens.toml")
     with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:

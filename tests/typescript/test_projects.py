@@ -73,8 +73,13 @@ def test_a_commonjs_project_has_the_types_and_runs(project, urls, module):
     assert project.call(*older, QUORATE_URL=urls[0]) == "TaskFailed no\n"
 
 
-@pytest.mark.parametrize("name", RUNTIMES)
-@pytest.mark.parametrize(("form", "file"), [("esm", "bundle.mjs"), ("cjs", "bundle.cjs")])
+@pytest.mark.parametrize(
+    ("name", "form", "file"),
+    [
+        *((name, "esm", "bundle.mjs") for name in ("node", "bun", "deno")),
+        ("node24", "cjs", "bundle.cjs"),
+    ],
+)
 def test_a_minified_bundle_runs_without_the_package(project, urls, tmp_path, name, form, file):
     require("esbuild")
     (project.directory / "bundled.mts").write_text(PROGRAM)

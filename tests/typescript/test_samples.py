@@ -17,7 +17,7 @@ from quorate.conversion.values import plain, to_text
 from quorate.worker.kept_values import kept_result
 from tests.conversion.samples import SAMPLES, cases_of
 from tests.typescript import misread
-from tests.typescript.project import RUNTIMES, Runtime
+from tests.typescript.project import Runtime
 
 pytestmark = [pytest.mark.integration, pytest.mark.filterwarnings("ignore")]
 
@@ -38,13 +38,12 @@ def handler_of(hint):
     return task("same", context=False)(same)
 
 
-@pytest.fixture(scope="module", params=["few", pytest.param("all", marks=pytest.mark.integration)])
-def samples(request, tmp_path_factory):
+@pytest.fixture(scope="module")
+def samples(tmp_path_factory):
     with chdir(tmp_path_factory.mktemp("samples")), socket.socket(socket.AF_UNIX) as bound:
         bound.bind("socket")  # For the sample of `SocketPath`.
         cases = {f"misread {each.place}": each for each in misread.cases()}
-        few = ("pydantic.Base64Bytes", "pydantic.PlainSerializer", "pydantic.Tag", "pydantic.Json")
-        for name in SAMPLES if request.param == "all" else few:
+        for name in SAMPLES:
             cases |= {f"{name} {each.place}": each for each in cases_of(name)}
         handlers, values = {name: handler_of(each.hint) for name, each in cases.items()}, []
         for name, handler in handlers.items():
@@ -57,12 +56,12 @@ def samples(request, tmp_path_factory):
         yield Samples(handlers, catalogue_of(handlers), values)
 
 
-def through_typescript(project, runtime, samples):
+def through_typescript(project, samples):
     declared = typescript_of(samples.catalogue).partition("Declarations<Tasks> = ")[2]
     (project.directory / "declared.js").write_text(f"let d = {declared}console.log('%j', d)")
     given = json.loads(project.call("node", "declared.js")) | {"values": samples.values}
     (project.directory / "samples.msgpack").write_bytes(msgpack.packb(given))
-    return zip(samples.values, Runtime(project, runtime, []).run("samples"), strict=True)
+    return zip(samples.values, Runtime(project, "node", []).run("samples"), strict=True)
 
 
 def read(handler, kind, stored):
@@ -90,10 +89,9 @@ def test_the_json_schema_accepts_each_value(samples):
     assert not faults, "\n".join(faults)
 
 
-@pytest.mark.parametrize("runtime", RUNTIMES)
-def test_python_reads_the_same_after_typescript_has_read_and_written_it(project, runtime, samples):
+def test_python_reads_the_same_after_typescript_has_read_and_written_it(project, samples):
     faults = []
-    for (name, kind, stored), outcome in through_typescript(project, runtime, samples):
+    for (name, kind, stored), outcome in through_typescript(project, samples):
         if "error" in outcome:
             if not AS_DOCUMENTED.search(name + outcome["error"]):
                 faults.append(f"{name}: {outcome['error']}")
@@ -106,11 +104,10 @@ def test_python_reads_the_same_after_typescript_has_read_and_written_it(project,
     assert not faults, "\n".join(faults)
 
 
-@pytest.mark.integration
 def test_what_typescript_reads_has_its_generated_type(project, samples):
     lines = [
         f"fits<Tasks[{json.dumps(name)}]['{kind}']>(read({outcome['literal']}));"
-        for (name, kind, _), outcome in through_typescript(project, "node", samples)
+        for (name, kind, _), outcome in through_typescript(project, samples)
         if "literal" in outcome
     ]
     # Through a function, a literal may have further fields, as a value that is read may.

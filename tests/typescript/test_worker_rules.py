@@ -10,19 +10,23 @@ import pytest
 from quorate import BlockingClient
 from quorate.testing import MemoryCluster
 from tests.typescript import rule_handlers as rules
-from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault
-from tests.typescript.project import COMMANDS, ROOT, Runtime
+from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault, with_each_fault
+from tests.typescript.project import ROOT, Runtime
 from tests.waiting import until
 from tests.worker.hosts import interrupt_until_ended
 
 pytestmark = pytest.mark.integration
 
-LANGUAGES = ["python", *COMMANDS]
-everywhere = pytest.mark.parametrize("language", LANGUAGES)
+LANGUAGES = ["python", "node24"]
+in_both = pytest.mark.parametrize("language", LANGUAGES)
+# Without a flag, `node` has no WebSocket.
+over_each_transport = pytest.mark.parametrize("language", [*LANGUAGES, "node"])
+# The runtimes differ in their threads, their signals and their connections.
+everywhere = pytest.mark.parametrize("language", [*LANGUAGES, "node", "bun", "deno"])
 also_in_gate = pytest.mark.parametrize(
-    "language",
-    [pytest.param(n, marks=[pytest.mark.slow] * (n == "node-websocket")) for n in LANGUAGES],
+    "language", ["python", "node", pytest.param("node-websocket", marks=pytest.mark.slow)]
 )
+in_typescript = pytest.mark.parametrize("language", ["node", "node24"])
 
 
 @pytest.fixture(scope="module")
@@ -93,8 +97,9 @@ def await_heartbeats(proxy, count):
     until(lambda: len(proxy.requests("heartbeat")) >= wanted or proxy.requests("leave"))
 
 
-@everywhere
-@pytest.mark.parametrize("kind", [*PASSING, "node-500"])
+@pytest.mark.parametrize(
+    ("language", "kind"), [*with_each_fault(), *((each, "node-500") for each in LANGUAGES)]
+)
 def test_each_request_is_repeated_after_an_error(start, submit, proxy, kind):
     names = {"register", "lease", "heartbeat", "emit", "progress", "complete", "fail"}
     proxy.faults |= dict.fromkeys(names, PASSING.get(kind, INTERNAL))
@@ -111,7 +116,7 @@ def test_each_request_is_repeated_after_an_error(start, submit, proxy, kind):
     assert len({each.parameters["id"] for each in proxy.requests("register")[:2]}) == 1
 
 
-@also_in_gate
+@over_each_transport
 def test_an_error_of_a_proxy_costs_no_result(start, submit, proxy):
     start()
     for status in (500, 520, 403):
@@ -121,7 +126,7 @@ def test_an_error_of_a_proxy_costs_no_result(start, submit, proxy):
         assert "complete" not in proxy.faults
 
 
-@everywhere
+@over_each_transport
 def test_a_worker_gets_only_its_types_and_no_more_than_its_slots(
     start, client, queue, exporting, submit, proxy
 ):
@@ -135,7 +140,7 @@ def test_a_worker_gets_only_its_types_and_no_more_than_its_slots(
     assert [each.task()["deliveries"] for each in (other, waiting)] == [0, 0]
 
 
-@everywhere
+@over_each_transport
 def test_a_handler_gets_its_lease_token_and_its_output_precedes_its_result(start, submit, proxy):
     start()
     handle = submit(rules.report, 2_500)
@@ -144,7 +149,7 @@ def test_a_handler_gets_its_lease_token_and_its_output_precedes_its_result(start
     assert {each.parameters["lease_token"] for each in proxy.requests("emit")} == {handle.result()}
 
 
-@everywhere
+@in_both
 def test_a_task_that_a_handler_submits_has_its_origin(start, submit, client, proxy):
     start()
     handle = submit(rules.derive, tenant="acme")
@@ -164,7 +169,7 @@ def test_a_handler_cannot_block_the_heartbeats(start, submit):
     assert (task["status"], task["deliveries"]) == ("completed", 1)
 
 
-@everywhere
+@in_both
 def test_no_task_times_out_while_it_waits_for_a_handler_that_blocks(start, submit):
     handles = [submit(rules.block, 1, timeout=2.5, max_attempts=1) for _ in range(12)]
 
@@ -173,7 +178,7 @@ def test_no_task_times_out_while_it_waits_for_a_handler_that_blocks(start, submi
     assert [*map(outcome, handles)] == [("completed", 0)] * 12
 
 
-@pytest.mark.parametrize("language", COMMANDS)  # Python has test_stalled_workers.py.
+@in_typescript  # Python has test_stalled_workers.py.
 def test_a_task_that_was_taken_back_from_a_suspended_worker_does_not_start(
     start, submit, proxy, gate
 ):
@@ -192,7 +197,7 @@ def test_a_task_that_was_taken_back_from_a_suspended_worker_does_not_start(
     assert not gate.with_suffix(".ended").exists()
 
 
-@pytest.mark.parametrize("language", COMMANDS)
+@in_typescript
 def test_a_task_that_was_cancelled_late_in_a_block_does_not_start(start, submit, proxy, gate):
     def has_two_leases():
         heartbeats = proxy.requests("heartbeat")
@@ -226,7 +231,7 @@ def test_a_handler_that_leaves_its_loop_after_a_cancel_does_not_complete(start, 
     assert (outcome(handle)[0], outcome(dependent)[0]) == ("cancelled", "cancelled")
 
 
-@everywhere
+@in_both
 def test_a_handler_that_never_asks_completes_despite_a_cancel(start, exporting, proxy, gate):
     start()
     handle = exporting(listens=False)
@@ -238,7 +243,7 @@ def test_a_handler_that_never_asks_completes_despite_a_cancel(start, exporting, 
     assert outcome(handle) == ("completed", 0)
 
 
-@everywhere
+@over_each_transport
 def test_a_lost_lease_stops_its_handler_and_is_not_reported(start, exporting, proxy, gate):
     start()
 
@@ -249,7 +254,7 @@ def test_a_lost_lease_stops_its_handler_and_is_not_reported(start, exporting, pr
     assert proxy.requests("complete") + proxy.requests("fail") == []
 
 
-@everywhere
+@in_both
 def test_a_handler_without_a_lease_keeps_its_key_and_slot(start, exporting, submit, proxy, gate):
     start()
     first, second = exporting(listens=False, key="a"), submit(rules.block, 0, key="a")
@@ -262,7 +267,7 @@ def test_a_handler_without_a_lease_keeps_its_key_and_slot(start, exporting, subm
     assert outcome(second) == ("completed", 0)
 
 
-@everywhere
+@over_each_transport
 def test_a_result_is_dropped_if_its_lease_is_lost(start, submit, proxy):
     proxy.faults["complete"] = Fault(409, "lease_lost")
     start()
@@ -272,7 +277,7 @@ def test_a_result_is_dropped_if_its_lease_is_lost(start, submit, proxy):
     assert (task["status"], task["attempts"], task["deliveries"]) == ("completed", 0, 2)
 
 
-@everywhere
+@over_each_transport
 def test_after_its_session_a_worker_stops_tasks_and_registers_again(start, exporting, client, gate):
     start()
     handle = exporting(listens=True)
@@ -284,7 +289,7 @@ def test_after_its_session_a_worker_stops_tasks_and_registers_again(start, expor
     assert next(task for task in handle.watch() if task["deliveries"] == 2)["worker_id"] != first
 
 
-@everywhere
+@over_each_transport
 def test_a_worker_does_not_return_to_a_cluster_that_it_has_left(start, submit, proxy, queue):
     old = proxy.target
     start()
@@ -301,7 +306,7 @@ def test_a_worker_does_not_return_to_a_cluster_that_it_has_left(start, submit, p
     assert waiting.task()["status"] != "completed"
 
 
-@everywhere
+@in_both
 def test_no_task_is_stopped_by_the_workers_own_clock(start, exporting, proxy, gate):
     start()
     exporting(listens=True)
@@ -314,7 +319,7 @@ def test_no_task_is_stopped_by_the_workers_own_clock(start, exporting, proxy, ga
     proxy.outage = None
 
 
-@everywhere
+@in_both
 def test_a_failure_has_its_exception_and_is_retried_unless_the_handler_gives_up(
     start, submit, proxy
 ):
@@ -330,7 +335,7 @@ def test_a_failure_has_its_exception_and_is_retried_unless_the_handler_gives_up(
     assert (given_up["attempts"], given_up["error"]) == (1, "no use")
 
 
-@everywhere
+@in_both
 def test_data_that_does_not_fit_uses_no_attempt(start, client, queue):
     start()
     handle = client.submit("rule.echo", {"content": b"", "day": []}, queue=queue)
@@ -341,7 +346,7 @@ def test_data_that_does_not_fit_uses_no_attempt(start, client, queue):
     assert "day" in task["error"]
 
 
-@everywhere
+@over_each_transport
 def test_large_values_are_fetched_and_returned(start, submit):
     content = os.urandom(1_500_000)
     start()
@@ -349,7 +354,7 @@ def test_large_values_are_fetched_and_returned(start, submit):
     assert submit(rules.echo, content).result(timeout=60) == content
 
 
-@everywhere
+@in_both
 @pytest.mark.parametrize("grace", [600, 0])
 def test_a_drained_worker_finishes_its_task_and_leaves(
     start, exporting, client, proxy, gate, grace
@@ -380,7 +385,7 @@ def test_a_stopped_worker_hands_its_tasks_back(start, exporting, proxy, listens)
     assert len(proxy.requests("leave")) == 2
 
 
-@everywhere
+@in_both
 def test_a_kill_during_the_grace_period_counts_against_no_task(start, exporting, client):
     worker = start(grace=600)
     handle = exporting(listens=False)
@@ -394,7 +399,7 @@ def test_a_kill_during_the_grace_period_counts_against_no_task(start, exporting,
     assert handle.task()["error"] is None
 
 
-@everywhere
+@in_both
 def test_a_second_ctrl_c_ends_the_grace_period(start, exporting):
     worker = start(grace=600)
     exporting(listens=False)
@@ -417,7 +422,7 @@ def test_a_second_sigterm_does_not(start, exporting, proxy, gate):
     assert (handle.ended(timeout=60)["status"], handle.task()["deliveries"]) == ("completed", 1)
 
 
-@pytest.mark.parametrize("language", COMMANDS)  # Python's worker ends its process instead.
+@in_typescript  # Python's worker ends its process instead.
 def test_a_handler_that_outlasts_a_stop_keeps_its_lease(start, exporting, proxy, gate):
     worker = start(exits=False)
     handle = exporting(listens=False, key="a")
@@ -432,7 +437,7 @@ def test_a_handler_that_outlasts_a_stop_keeps_its_lease(start, exporting, proxy,
     assert (state(handle), handle.task()["deliveries"]) == (("completed", 0), 1)
 
 
-@everywhere
+@in_both
 def test_a_signal_limits_a_drain_that_the_cluster_has_ordered(start, exporting, client, proxy):
     worker = start()
     handle = exporting(listens=True)
@@ -445,7 +450,7 @@ def test_a_signal_limits_a_drain_that_the_cluster_has_ordered(start, exporting, 
     assert state(handle) == ("pending", 0)
 
 
-@pytest.mark.parametrize("language", COMMANDS)
+@in_typescript
 def test_a_lease_is_kept_while_its_response_is_on_the_way(start, submit, proxy):
     proxy.lease_delay_heartbeats = 4
     handle = submit(rules.echo, b"slow")
@@ -455,7 +460,7 @@ def test_a_lease_is_kept_while_its_response_is_on_the_way(start, submit, proxy):
     assert handle.ended(timeout=60)["deliveries"] == 1
 
 
-@everywhere
+@in_both
 @pytest.mark.parametrize(("listens", "end"), [(False, ("completed", 0)), (True, ("failed", 1))])
 def test_after_a_timeout_the_handler_decides_the_outcome(
     start, exporting, proxy, gate, listens, end
@@ -470,7 +475,7 @@ def test_after_a_timeout_the_handler_decides_the_outcome(
     assert handle.task()["error"] == ("timeout" if listens else None)
 
 
-@also_in_gate
+@over_each_transport
 def test_a_deployment_fails_a_task_with_one_attempt_instead_of_repeating_it(
     start, exporting, proxy
 ):
@@ -486,7 +491,7 @@ def test_a_deployment_fails_a_task_with_one_attempt_instead_of_repeating_it(
     assert [task["lease_token"]] in reports
 
 
-@everywhere
+@in_both
 def test_a_task_with_one_attempt_leaves_a_worker_that_is_frozen_before_its_start(start, submit):
     frozen = start()
     assert outcome(submit(rules.block, 0)) == ("completed", 0)
@@ -499,7 +504,7 @@ def test_a_task_with_one_attempt_leaves_a_worker_that_is_frozen_before_its_start
     assert outcome(handle) == ("completed", 0)
 
 
-@everywhere
+@in_both
 def test_a_late_result_completes_a_task_with_one_attempt(start, exporting, client, gate):
     start()
     handle = exporting(listens=False, max_attempts=1)
