@@ -1,4 +1,4 @@
-"""Clients from openapi-generator work unchanged, with the script of the guide as their worker.
+"""Clients from openapi-generator work unchanged, and so do the examples of the guide.
 
 `scripts/install-programs .venv integrations` installs the languages.
 """
@@ -13,8 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate import BlockingClient
-from tests.conftest import CommandLine, one_node
+from quorate import BlockingClient, task
 from tests.manual.pages import blocks
 
 HERE = Path(__file__).parent
@@ -23,14 +22,7 @@ GUIDE = blocks("docs/guide/other-languages.md")
 ADDRESS = "127.0.0.1:5000"  # The node of the guide.
 SEEN = ["reports", {"file": "report-2030-01.pdf"}, "cancelled"]
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.timeout(300),
-    pytest.mark.skipif(
-        not all(map(shutil.which, (GENERATOR, "java", "go", "php", "ruby"))),
-        reason="openapi-generator, Java, Go, PHP or Ruby is missing",
-    ),
-]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 
 
 def block(beginning):
@@ -43,19 +35,27 @@ def output_of(*command, **options):
     return done.stdout
 
 
-@pytest.fixture(scope="module")
-def url(tmp_path_factory, command_server):
-    """A node, and the guide's worker. The type has a queue, which no client names."""
-    command_line = CommandLine(tmp_path_factory.mktemp("cluster"), command_server)
-    (command_line.directory / "report.php").write_text(block("<?php"))
-    worker = shlex.split(block("quorate worker"))[1:]
-    with one_node(command_line) as (url,), BlockingClient(url) as client:
+def require(*programs):
+    if missing := [Path(each).name for each in programs if shutil.which(each) is None]:
+        pytest.skip(f"not installed: {', '.join(missing)}")
+
+
+@task("reports.build", queue="reports")
+def build(month: str) -> dict[str, str]:
+    return {"file": f"report-{month}.pdf"}
+
+
+@pytest.fixture
+def url(quorate_cluster):
+    """A node with a worker. The type has a queue, which no client names."""
+    with BlockingClient(quorate_cluster.url) as client:
         client.call("set_type_options", {"options": {"reports.build": {"queue": "reports"}}})
-        with command_line.running(*worker, "--url", url, "--queues", "reports"):
-            yield url
+    quorate_cluster.serve(build)
+    return quorate_cluster.url
 
 
 def generate(language, url, directory):
+    require(GENERATOR, "java", language)
     command = block("openapi-generator-cli").replace(f"http://{ADDRESS}", url)
     command = command.replace("ruby", language).replace("quorate-client", str(directory))
     output_of(GENERATOR, *shlex.split(command)[1:])
@@ -87,3 +87,12 @@ def test_the_client_for_ruby_and_the_example_of_the_guide(url, tmp_path):
 
     assert json.loads(output_of("ruby", "-Ilib", HERE / "main.rb", url, cwd=tmp_path)) == SEEN
     assert output_of("ruby", "-Ilib", "-e", example, cwd=tmp_path) == "report-2030-01.pdf\n"
+
+
+def test_the_script_of_the_guide_runs_a_task(quorate_cluster, command_line):
+    require("php")
+    (command_line.directory / "report.php").write_text(block("<?php"))
+    worker, url = shlex.split(block("quorate worker"))[1:], quorate_cluster.url
+
+    with command_line.running(*worker, "--url", url), BlockingClient(url) as client:
+        assert client.submit("reports.build", {"month": "2030-01"}).result(timeout=60) == SEEN[1]
