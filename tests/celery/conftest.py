@@ -15,13 +15,14 @@ from quorate import BlockingClient
 from quorate.client.portal import Portal
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from quorate.protocol.wire.ids import new_id
+from tests.conditions import only_if
 from tests.ports import next_base
 from tests.waiting import until
 
 POOLS = ("prefork", "threads", "gevent", "solo")
 WAIT = 120
 
-needs_celery_5_7 = pytest.mark.skipif(VERSION < (5, 7), reason="new in Celery 5.7")
+needs_celery_5_7 = only_if(VERSION >= (5, 7))
 
 
 class Site(ExitStack):

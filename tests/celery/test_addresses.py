@@ -6,6 +6,8 @@ from kombu import Connection
 from quorate.celery.address import parse_address, valid_name
 from quorate.celery.bindings import Binding
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     "url", ["quorates://:s3cret@a:1,b/shop", "quorates://u:s3cret@a:1/shop;quorates://b:5000"]

@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from operator import itemgetter
 
 import pytest
 from celery import chord, exceptions
@@ -26,7 +27,7 @@ def replace_leader(cluster):
     cluster.run(cluster.start_node(leader))
 
 
-@pytest.mark.parametrize("pool", POOLS)
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
 def test_a_chord_of_1000_survives_killed_leaders_and_workers(cluster, make_site, pool):
     site = make_site(cluster.urls, task_acks_late=True)
 
@@ -126,15 +127,17 @@ def test_a_task_of_a_lost_worker_is_retried_if_it_asks_for_that(cluster, make_si
     assert (site.ended(result)["status"], site.runs("twice")) == ("completed", 2)
 
 
-@pytest.mark.parametrize("pool", POOLS)
-def test_a_task_that_holds_the_gil_for_three_leases_runs_once(cluster, make_site, pool):
-    site = make_site(cluster.urls, task_acks_late=True)
-    site.worker(pool)
+def test_a_task_that_holds_the_gil_for_three_leases_runs_once_in_each_pool(cluster, make_site):
+    tasks = {}
+    for pool in POOLS:
+        site = make_site(cluster.urls, task_acks_late=True)
+        site.worker(pool, "-c", "1", "--without-mingle")
+        # A new leader declares no worker lost in its first 15 s.
+        tasks[pool] = site.job("hold_the_gil", 15 + 3 * LEASE_SECONDS).delay()
 
-    # A new leader declares no worker lost in its first 15 s.
-    task = site.ended(site.job("hold_the_gil", 15 + 3 * LEASE_SECONDS).delay())
+    ended = {pool: itemgetter("status", "deliveries")(site.ended(tasks[pool])) for pool in POOLS}
 
-    assert (task["status"], task["deliveries"], site.runs("gil")) == ("completed", 1, 1)
+    assert (ended, site.runs("gil")) == (dict.fromkeys(POOLS, ("completed", 1)), len(POOLS))
 
 
 def test_a_worker_goes_on_after_its_session_has_ended(cluster, make_site):

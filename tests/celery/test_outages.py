@@ -61,16 +61,6 @@ def test_timeouts_end_the_wait_for_frozen_nodes(cluster, make_site):
     cluster.run(cluster.kill_all())
 
 
-def test_a_caller_without_retries_does_not_notice_a_change_of_the_leader(cluster, make_site):
-    site = make_site(cluster.urls, task_publish_retry=False)
-    result = site.job("add", 1, 1).delay()
-
-    cluster.run(cluster.kill(site.client.cluster()["leader"]))
-
-    assert (site.job("add", 2, 2).delay().state, result.state) == ("PENDING", "PENDING")
-    assert len(site.tasks()) == 2
-
-
 @pytest.mark.parametrize("fault", ["killed", "frozen"])
 def test_a_busy_producer_stores_each_task_once_while_the_leader_goes(cluster, make_site, fault):
     site = make_site(cluster.urls, task_publish_retry=False)
@@ -81,6 +71,7 @@ def test_a_busy_producer_stores_each_task_once_while_the_leader_goes(cluster, ma
     ids += [job.delay().id for _ in range(30)]
 
     assert sorted(task["id"] for task in site.tasks()) == sorted(ids)
+    assert site.app.AsyncResult(ids[0]).state == "PENDING"
     cluster.run(cluster.kill_all())
 
 

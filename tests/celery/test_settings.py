@@ -13,6 +13,8 @@ from quorate.celery.settings import OF_BACKEND, OF_BROKER
 from quorate.celery.transport import Transport
 from tests.celery.conftest import WAIT
 
+pytestmark = pytest.mark.slow
+
 OTHER_BACKENDS = """
 arangodb azureblockblob cache cassandra cosmosdbsql couchbase database elasticsearch gcs mongodb s3
 """
@@ -72,7 +74,6 @@ def days_left(site, bucket):
     return entry.expires_at and round((entry.expires_at - datetime.now(UTC)) / timedelta(days=1))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "days"),
     [
@@ -95,7 +96,6 @@ def test_results_and_chords_are_kept_at_least_as_long_as_the_settings_say(
     assert (days_left(site, "results"), days_left(site, "chords")) == days
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("option", ["eta", "expires"])
 def test_a_task_with_the_last_possible_time_waits_in_the_cluster(make_site, option):
     site = make_site()

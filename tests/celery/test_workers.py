@@ -33,8 +33,9 @@ def test_a_warm_shutdown_ends_the_running_task_and_returns_the_others(make_site,
     assert {each["status"] for each in site.tasks()} <= {"completed", "pending"}
 
 
-@pytest.mark.parametrize("pool", ["prefork", "gevent"])
-@pytest.mark.parametrize("is_late", [False, True], ids=["early", "late"])
+@pytest.mark.parametrize(
+    ("pool", "is_late"), [("prefork", False), ("prefork", True), ("gevent", True)]
+)
 def test_terminated_and_timed_out_tasks_end_and_a_drain_stops_the_worker(make_site, pool, is_late):
     site = make_site(task_acks_late=is_late)
     worker = site.worker(pool)

@@ -34,7 +34,10 @@ from quorate.django.interface import (
 )
 from quorate.django.task import QuorateTask, as_quorate_priority, as_stored
 from quorate.testing.cluster import MemoryCluster
+from tests.conditions import only_if
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 
 def tasks_setting(**given: Any) -> dict[str, Any]:
@@ -42,7 +45,6 @@ def tasks_setting(**given: Any) -> dict[str, Any]:
     return {"default": {**settings.TASKS["default"], "OPTIONS": given}}
 
 
-@pytest.mark.slow
 def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
     with pytest.raises(TypeError, match=r"pack: .*datetime.* send a str, .* convert it back"):
         tasks.pack.enqueue(datetime(2030, 1, 1))  # noqa: DTZ001
@@ -51,7 +53,6 @@ def test_arguments_that_are_not_json_are_refused(shop: MemoryCluster) -> None:
         assert list(client.tasks()) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_outbox", [False, True])
 @pytest.mark.filterwarnings("ignore:the parameter")
 def test_keys_that_are_not_strings_arrive_as_from_a_database(shop, work, has_outbox):
@@ -97,7 +98,6 @@ def test_arguments_that_the_cluster_cannot_store_are_refused_with_the_task_s_nam
         tasks.pack.submission(item)
 
 
-@pytest.mark.slow
 def test_data_from_http_that_is_no_object_does_not_become_the_arguments(shop, work):
     work()
 
@@ -126,7 +126,7 @@ def test_a_worker_learns_that_the_arguments_were_checked(shop: MemoryCluster) ->
     assert lease["argument"] == "*"
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at once")
+@only_if(sys.version_info >= (3, 14))  # Earlier, annotations are evaluated at once.
 def test_an_annotation_may_name_what_is_not_imported(shop):
     module = {"__name__": __name__}
     # Unlike this file, the function must not be compiled with `from __future__ import annotations`.
@@ -301,7 +301,7 @@ def test_a_project_without_a_url_uses_the_default_cluster(quorate_cluster):
         assert client.task(result.id)["type"] == "shop.tasks.pack"
 
 
-@pytest.mark.skipif(django.VERSION >= (6, 0), reason="Django has the interface itself")
+@only_if(django.VERSION < (6, 0))  # Later, Django has the interface itself.
 def test_django_tasks_may_rename_its_exception(monkeypatch):
     exceptions = sys.modules[InvalidTask.__module__]
     monkeypatch.delattr(exceptions, "InvalidTaskError", raising=False)
@@ -344,7 +344,7 @@ def test_a_worker_refuses_an_asgiref_that_lacks_the_private_function(monkeypatch
         project_handlers(task_backends["default"])
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_quorate_does_not_import_django() -> None:
     program = """
 import json, sys, quorate, quorate.cli.commands.worker

@@ -22,11 +22,6 @@ pytestmark = pytest.mark.integration
 TASKS = ("plain", "on_loop", "in_process")
 STEPS = ("plain", "async", "awaitable")  # The last is a plain function that returns a coroutine.
 COMPANIES = ("alone", "beside", "timed")  # With a timeout, even a single step gets a thread.
-IN_GATE = {("on_loop", "plain", "alone"), ("plain", "async", "alone")}
-TABLE = [
-    pytest.param(*row, marks=[pytest.mark.slow] if row in IN_GATE else [])
-    for row in itertools.product(TASKS, STEPS, COMPANIES)
-]
 TENANTS = {"acme": ("de", "Europe/Berlin"), "globex": ("ja", "Asia/Tokyo")}
 CONNECTIONS = "SELECT pid FROM pg_stat_activity WHERE application_name = 'agency'"
 
@@ -64,7 +59,9 @@ def client(server, small_cluster):
         worker.terminate()
 
 
-@pytest.mark.parametrize(("task", "step", "company"), TABLE)
+@pytest.mark.parametrize(
+    ("task", "step", "company"), list(itertools.product(TASKS, STEPS, COMPANIES))
+)
 def test_a_step_sees_what_its_task_saw_and_leaves_no_connection(
     client, server, task, step, company
 ):

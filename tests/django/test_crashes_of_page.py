@@ -46,7 +46,6 @@ def serve(cluster, page, *names):
     cluster.serve(*(each for each in handlers if each.name.removeprefix("page.") in names))
 
 
-@pytest.mark.slow
 @pytest.mark.quorate_crashes
 def test_an_order_is_confirmed(page, quorate_cluster):
     serve(quorate_cluster, page, "confirm")

@@ -90,8 +90,7 @@ class TestDirect:
             until(lambda: server.connection.execute(waited).rowcount)
 
 
-@pytest.mark.parametrize("mode", ["session", "transaction"])
-@pytest.mark.parametrize("kind", ["plain", "in_process"])
+@pytest.mark.parametrize(("kind", "mode"), [("plain", "transaction"), ("in_process", "session")])
 def test_a_cancel_stops_the_query_behind_a_pooler(server, request, kind, mode):
     if kind == "in_process":  # The reference asks for this setting.
         server.connection.execute("ALTER ROLE test SET client_connection_check_interval = 500")

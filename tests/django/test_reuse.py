@@ -27,7 +27,6 @@ from tests.waiting import until
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.slow
 class TestOneSlot:
     @pytest.fixture(scope="class", params=["postgresql", "sqlite"])
     @classmethod
@@ -130,6 +129,7 @@ def test_a_session_ends_at_its_age(server):
         until(lambda: ledger.run("plain")["session"] != first)
 
 
+@pytest.mark.slow
 def test_a_worker_keeps_one_session_for_each_slot(server):
     with working(server.settings | KEPT, slots=3) as ledger:
         sessions = set().union(*(ledger.together(3) for _ in range(10)))

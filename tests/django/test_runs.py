@@ -59,7 +59,6 @@ def finished():
     task_finished.disconnect(on_finished)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("signal", [task_started, task_finished], ids=["started", "finished"])
 def test_a_receiver_in_place_of_djangos_own_gets_its_signal(signal, work, monkeypatch):
     heard = queue.Queue()
@@ -104,6 +103,7 @@ def test_a_result_that_is_not_json_fails_with_its_own_exception(
     result = finish(task.enqueue())
 
     assert (outcome_of(result), result.attempts) == (("FAILED", [raised]), 1)
+    assert "the result is not JSON: " in result.errors[0].traceback
     assert finished.get(timeout=60) == outcome_of(result)
 
 

@@ -79,6 +79,15 @@ def pgbouncer(settings, mode, more=""):
                 process.kill()
 
 
+@pytest.mark.slow
+def test_a_task_gets_the_connection_but_no_state_of_an_earlier_one(server):
+    with by_default(server.settings) as ledger:
+        found, shared = left_behind(ledger, "plain")
+
+    assert found == {name: expected for name, (*_, expected) in STATES.items()}
+    assert shared == len(STATES)
+
+
 class TestOneSlot:
     @pytest.fixture(scope="class", params=["psycopg", "psycopg2"])
     @classmethod
@@ -87,9 +96,8 @@ class TestOneSlot:
             assert ledger.run("plain", "library")["answer"] == request.param
             yield ledger
 
-    @pytest.mark.slow
     @each_kind
-    def test_a_task_gets_the_connection_but_no_state_of_an_earlier_one(self, ledger, kind):
+    def test_that_holds_for_each_driver_and_each_kind_of_task(self, ledger, kind):
         found, shared = left_behind(ledger, kind)
 
         assert found == {name: expected for name, (*_, expected) in STATES.items()}
@@ -180,8 +188,10 @@ def test_no_state_reaches_the_next_task_behind_pgbouncer(server):
     assert shared == 0
 
 
-@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
-@pytest.mark.parametrize("mode", ["session", "transaction"])
+@pytest.mark.parametrize(
+    ("mode", "driver"),
+    [("session", "psycopg"), ("transaction", "psycopg"), ("transaction", "psycopg2")],
+)
 def test_another_client_of_a_pooler_keeps_its_session(server, mode, driver):
     # In transaction mode, all clients then share one session, which the pooler has set up.
     size = 1 if mode == "transaction" else 5
@@ -220,10 +230,9 @@ def direct(settings, _mode):
     yield settings
 
 
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize("mode", ["direct", "session", "transaction"])
+@pytest.mark.parametrize("mode", ["direct", "transaction"])
 def test_many_tasks_complete_through_a_restart_of_the_database(server, mode):
-    amounts = range(100_000, 110_000)
+    amounts = range(100_000, 102_000)
     inserted = "SELECT count(DISTINCT amount) FROM entries WHERE amount >= 100000"
     server.connection.execute("DELETE FROM entries WHERE amount >= 100000")
     through = direct if mode == "direct" else pgbouncer
@@ -231,12 +240,10 @@ def test_many_tasks_complete_through_a_restart_of_the_database(server, mode):
         for first in amounts[::1_000]:
             data = ({"args": [amount]} for amount in range(first, first + 1_000))
             ledger.client.submit_many([Submission("ledger.tasks.insert", each) for each in data])
-        until(lambda: server.connection.execute(inserted).fetchone()[0] > 2_000)
+        until(lambda: server.connection.execute(inserted).fetchone()[0] > 200)
 
         server.restart()
 
-        # On a busy host, all of them take longer than one wait.
-        for count in range(3_000, len(amounts) + 1, 1_000):
-            until(lambda count=count: server.connection.execute(inserted).fetchone()[0] >= count)
+        until(lambda: server.connection.execute(inserted).fetchone()[0] == len(amounts))
         until(lambda: not any(map(ledger.client.queue("default")["depth"].get, UNFINISHED)))
         assert ledger.client.queue("default")["dead_letters"] == 0

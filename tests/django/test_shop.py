@@ -144,15 +144,6 @@ def test_a_task_can_ask_for_no_further_attempt(work: Work, finish: Finish) -> No
     assert (result.status, result.attempts) == (TaskResultStatus.FAILED, 1)
 
 
-def test_a_result_that_is_not_json_fails_the_task(work: Work, finish: Finish) -> None:
-    work()
-
-    result = finish(tasks.when.enqueue())
-
-    assert (result.status, result.attempts) == (TaskResultStatus.FAILED, 1)
-    assert "the result is not JSON: Unsupported type: <class 'set'>" in result.errors[0].traceback
-
-
 def test_a_cancelled_task_has_failed(shop: MemoryCluster, finish: Finish) -> None:
     result = tasks.pack.enqueue("tea")
     with BlockingClient(shop.url) as client:

@@ -152,6 +152,7 @@ with MovedHere():
 """
 
 
+@pytest.mark.integration
 def test_a_run_that_enqueues_ends_well_in_a_project_without_a_database():
     command = [sys.executable, "-c", WITHOUT_DATABASE]
 

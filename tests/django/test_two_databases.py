@@ -19,7 +19,7 @@ from tests.waiting import until
 
 # ruff: noqa: F811 - The functions name those fixtures.
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("other_database")]
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("other_database")]
 
 each_order = pytest.mark.parametrize("order", [("default", "other"), ("other", "default")], ids=str)
 
@@ -30,6 +30,7 @@ def sweep():
     relays.Relay(store, tasks.pack.get_backend().client._original)._sweeps.run(takes_all=True)
 
 
+@pytest.mark.slow
 @each_order
 def test_the_last_commit_submits_the_tasks_in_their_order(client, order):
     signals = []
@@ -48,6 +49,7 @@ def test_the_last_commit_submits_the_tasks_in_their_order(client, order):
     assert items(client) == signals == ["tea", "jam", "oil"]
 
 
+@pytest.mark.slow
 @each_order
 @pytest.mark.parametrize("failing", ["outer", "inner", "savepoint"])
 def test_a_rollback_in_either_database_leaves_neither_task_nor_row(client, order, failing):
@@ -130,6 +132,7 @@ def test_without_autocommit_each_task_waits_for_its_own_transactions(client):
     assert items(client) == ["tea", "jam"]
 
 
+@pytest.mark.slow
 def test_the_task_of_a_process_that_died_between_the_commits_runs_later(
     client, monkeypatch, caplog
 ):
@@ -177,7 +180,6 @@ until(lambda: not OutboxRow.objects.exists())
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("real_database", ["postgresql"], indirect=True)
 def test_a_request_whose_second_commit_fails_has_no_task(real_database, shop):
     run(REQUESTS, real_database, shop)

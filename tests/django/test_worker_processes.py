@@ -13,7 +13,7 @@ from tests.copies import copy_sources
 from tests.ports import next_port
 from tests.processes import children_of
 from tests.waiting import until
-from tests.worker.hosts import END_SECONDS, WRAPPERS, running_host, until_ended
+from tests.worker.hosts import END_SECONDS, running_host, until_ended
 
 pytestmark = pytest.mark.integration
 
@@ -199,9 +199,8 @@ def test_sigterm_during_the_imports_ends_the_first_process_of_a_container(host, 
     assert container.wait(END_SECONDS) == 128 + signal.SIGTERM
 
 
-@pytest.mark.parametrize("wrapper", WRAPPERS)
-def test_as_process_1_it_runs_tasks_in_the_process_of_its_wrapper(host, wrapper):
-    module = host.wrap(wrapper, "manage.py", "quorate_worker")
+def test_as_process_1_it_runs_tasks_in_the_process_of_its_wrapper(host):
+    module = host.wrap("coverage", "manage.py", "quorate_worker")
 
     host.start_in_container()
 

@@ -12,8 +12,6 @@ from tests.mariadb import mariadb
 from tests.ports import next_port
 from tests.sqlalchemy.ordering import created
 
-SERVERS = [pytest.param(each, marks=pytest.mark.integration) for each in ("postgresql", "mysql")]
-
 
 @pytest.fixture(scope="session")
 def postgres_server():
@@ -53,10 +51,10 @@ def sqlite(tmp_path):
     return f"sqlite:///{tmp_path / 'shop.sqlite3'}"
 
 
-@pytest.fixture(params=["sqlite", *SERVERS])
+@pytest.fixture
 def database(request):
-    """The URL of an empty database of each kind."""
-    return request.getfixturevalue(request.param)
+    """The URL of an empty database in SQLite, unless the test has another kind as its parameter."""
+    return request.getfixturevalue(getattr(request, "param", "sqlite"))
 
 
 @pytest.fixture

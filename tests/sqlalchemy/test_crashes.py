@@ -103,6 +103,7 @@ class Storm:
                 self.deaths["workers restarted"] += 1
 
 
+@pytest.mark.parametrize("database", ["sqlite", "postgresql", "mysql"], indirect=True)
 async def test_exactly_the_committed_transactions_have_one_task(
     database, start_cluster, monkeypatch
 ):

@@ -17,8 +17,9 @@ from tests.mariadb import LOGGING_STATEMENTS
 from tests.sqlalchemy.ordering import commit, confirm, created, leave_behind, orders, rows_in
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 on_servers = pytest.mark.parametrize("database", ["postgresql", "mysql"], indirect=True)
-on_sqlite = pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 
 
 @pytest.mark.integration
@@ -73,7 +74,6 @@ class RoutingSession(Session):
         return self.info["primary" if is_write else "replica"]
 
 
-@on_sqlite
 @pytest.mark.parametrize("has_own_engine", [False, True], ids=["application", "test"])
 @pytest.mark.parametrize("kind", ["base", "only binds", "table", "router"])
 def test_the_row_goes_where_the_session_writes(engine, client, tmp_path, kind, has_own_engine):
@@ -99,6 +99,9 @@ def test_the_row_goes_where_the_session_writes(engine, client, tmp_path, kind, h
     assert until(lambda: orders(client)) == [2]
 
 
+@pytest.mark.parametrize(
+    "database", ["sqlite", pytest.param("postgresql", marks=pytest.mark.integration)], indirect=True
+)
 def test_views_that_hold_the_whole_pool_can_deliver(outbox, engine, client):
     (row,) = leave_behind(outbox, engine, confirm.submission(1))
 
@@ -110,7 +113,6 @@ def test_views_that_hold_the_whole_pool_can_deliver(outbox, engine, client):
     assert orders(client) == [1]
 
 
-@on_sqlite
 def test_the_engine_s_listeners_and_its_disposal_reach_the_outbox_s_connection(outbox, engine):
     used, closed = [], []
     sa.event.listen(engine, "begin", lambda it: used.append(it.connection.dbapi_connection))
@@ -170,7 +172,6 @@ async def test_a_connector_is_used_on_the_application_s_loop(engine, client):
 
 
 @pytest.mark.integration
-@on_sqlite
 async def test_blocking_methods_do_not_wait_for_the_loop_that_they_block(engine, client):
     unbound = connected_by_connector(engine, is_bound=False)
     outbox = Outbox(unbound, created(engine).table.metadata)
@@ -184,7 +185,6 @@ async def test_blocking_methods_do_not_wait_for_the_loop_that_they_block(engine,
 
 
 @pytest.mark.integration
-@on_sqlite
 def test_a_worker_shares_a_connector_with_its_handlers(engine, quorate_cluster, client):
     bound = connected_by_connector(engine)
     outbox = Outbox(bound, created(engine).table.metadata)

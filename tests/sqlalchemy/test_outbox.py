@@ -37,10 +37,20 @@ from tests.upgrade.released import since
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
+# For what depends on a database's SQL, its locks or its driver.
+on_each_database = pytest.mark.parametrize(
+    "database",
+    [
+        "sqlite",
+        *(pytest.param(each, marks=pytest.mark.integration) for each in ("postgresql", "mysql")),
+    ],
+    indirect=True,
+)
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
+@on_each_database
 def test_a_committed_task_is_submitted_and_its_row_deleted(outbox, engine, client):
     with Session(engine) as session, session.begin():
         task_id = outbox.add(session, confirm.using(tenant="acme").submission(7))
@@ -50,6 +60,7 @@ def test_a_committed_task_is_submitted_and_its_row_deleted(outbox, engine, clien
     assert (found["id"], found["data"], found["tenant"]) == (task_id, 7, "acme")
 
 
+@on_each_database
 def test_a_task_is_submitted_only_after_the_commit(outbox, engine, client):
     with engine.connect() as connection:
         outbox.add(connection, confirm.submission(1))
@@ -61,6 +72,7 @@ def test_a_task_is_submitted_only_after_the_commit(outbox, engine, client):
         assert (before, orders(client)) == ([], [1])
 
 
+@on_each_database
 def test_transactions_and_savepoints_that_are_rolled_back_submit_nothing(outbox, engine, client):
     session = scoped_session(sessionmaker(engine))
     outbox.add(session, confirm.submission(1))
@@ -94,6 +106,7 @@ def test_a_commit_that_postgresql_turns_into_a_rollback_submits_nothing(postgres
     assert orders(client) == []
 
 
+@on_each_database
 @pytest.mark.usefixtures("quorate_cluster")
 async def test_async_sessions_and_connections_add_tasks(database, engine):
     async_engine = create_async_engine(with_async_driver(database))
@@ -115,6 +128,7 @@ async def test_async_sessions_and_connections_add_tasks(database, engine):
     assert outbox.refused() == []
 
 
+@on_each_database
 def test_a_task_gets_what_a_direct_submission_would_get(engine, client):
     request_ids = iter(["first", "too late"])
 
@@ -189,6 +203,7 @@ def test_a_full_queue_delays_only_its_own_rows(outbox, engine, client):
     assert (orders(client), outbox.refused()) == ([1, 2, 3], [])
 
 
+@on_each_database
 def test_a_row_that_has_to_wait_holds_its_key(outbox, engine, client):
     client.refuse_type("held")
     commit(outbox, engine, Submission("held", 1, key="a"), Submission("free", 2, key="a"))
@@ -202,6 +217,7 @@ def test_a_row_that_has_to_wait_holds_its_key(outbox, engine, client):
     assert (before, [each["data"] for each in client.tasks(sort="oldest")]) == ([4], [4, 1, 2, 3])
 
 
+@on_each_database
 def test_a_sweep_keeps_the_order_of_a_key_across_batches_and_traces(outbox, engine, client):
     rows = leave_behind(outbox, engine, *(Submission("a", n, key="a") for n in range(600)))
     with engine.begin() as connection:
@@ -226,6 +242,7 @@ def test_the_cluster_of_a_test_gets_no_row_that_the_test_has_not_added(outbox, e
     assert (orders(client), rows_in(outbox, engine)[0].id) == ([2], real["id"])
 
 
+@pytest.mark.integration
 def test_rows_wait_for_the_end_of_maintenance_and_for_their_type(outbox, engine, client):
     client.begin_maintenance()
     client.refuse_type("held")
@@ -243,6 +260,7 @@ def test_rows_wait_for_the_end_of_maintenance_and_for_their_type(outbox, engine,
     )
 
 
+@on_each_database
 def test_a_refused_row_is_kept_with_its_reason_and_can_be_retried(outbox, engine, client):
     taken = client.submit("other", 0, id=new_id()).id
 
@@ -268,6 +286,7 @@ def test_a_refused_row_is_kept_with_its_reason_and_can_be_retried(outbox, engine
     assert (orders(client), outbox.refused()) == ([1, 2, 3], [])
 
 
+@on_each_database
 def test_any_process_can_deliver_a_task_before_it_reads_it(outbox, engine, client):
     (row,) = leave_behind(outbox, engine, confirm.submission(1))
 
@@ -278,6 +297,7 @@ def test_any_process_can_deliver_a_task_before_it_reads_it(outbox, engine, clien
     outbox.deliver(row.id)
 
 
+@on_each_database
 def test_a_worker_waits_for_the_table(engine, client, caplog):
     outbox = Outbox(engine, sa.MetaData())
 
@@ -290,6 +310,7 @@ def test_a_worker_waits_for_the_table(engine, client, caplog):
         until(lambda: orders(client) == [1])
 
 
+@on_each_database
 def test_a_worker_delivers_what_a_crash_left_behind(outbox, engine, client):
     leave_behind(outbox, engine, *(confirm.submission(order) for order in range(300)))
     with engine.begin() as connection:
@@ -356,6 +377,7 @@ def test_a_task_that_was_removed_before_its_row_is_not_made_again(
     assert orders(client) == []
 
 
+@on_each_database
 def test_a_row_that_waits_can_be_found_and_discarded(outbox, engine):
     first, second = leave_behind(outbox, engine, confirm.submission(1), confirm.submission(2))
 
@@ -363,6 +385,7 @@ def test_a_row_that_waits_can_be_found_and_discarded(outbox, engine):
     assert [row[:3] for row in outbox.waiting()] == [(second.id, second.submission, None)]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("first", ["revoked", "work"])
 def test_rows_wait_for_a_token_that_may_submit(sqlite, tmp_path, caplog, first):
     tokens = write_tokens(tmp_path / "tokens.toml")
@@ -434,6 +457,7 @@ else:
 """
 
 
+@pytest.mark.integration
 def test_a_program_and_its_fork_submit_their_tasks_before_they_end(sqlite, quorate_cluster, client):
     created(sa.create_engine(sqlite, poolclass=sa.NullPool))
 
@@ -484,6 +508,7 @@ def test_a_row_whose_dependency_is_nowhere_is_refused(outbox, engine):
     assert row.reason.startswith("depends_on: ")
 
 
+@on_each_database
 @pytest.mark.parametrize("has_own_id", [False, True])
 def test_delivering_a_row_delivers_its_dependencies_first(outbox, engine, client, has_own_id):
     ids = []
@@ -499,6 +524,7 @@ def test_delivering_a_row_delivers_its_dependencies_first(outbox, engine, client
     until(lambda: not rows_in(outbox, engine))
 
 
+@on_each_database
 def test_any_process_learns_why_rows_wait(outbox, engine, client):
     client.set_queue("full", max_length=1)
     client.submit("t", queue="full")
@@ -522,7 +548,6 @@ def test_a_waiting_row_has_an_age(outbox, engine):
     assert outbox.waiting()[0].age.days == 1
 
 
-@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("release", since("0.3.0"))
 def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(release, engine, client):
     ids = load_outbox(release, "sqlalchemy", engine.url.database)
@@ -539,7 +564,6 @@ def test_a_worker_submits_the_rows_that_a_release_left_in_its_table(release, eng
     assert client.submit("remind", 7, delay=3_600, idempotency_key="once").id == reminder["id"]
 
 
-@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("release", since("0.4.0"))
 def test_the_debounced_rows_that_a_release_left_become_one_task(release, engine, client):
     ids = load_outbox(release, "sqlalchemy", engine.url.database)
@@ -552,7 +576,6 @@ def test_the_debounced_rows_that_a_release_left_become_one_task(release, engine,
     assert (newer["id"], newer["data"]) == (older["id"], "version 2")
 
 
-@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("release", since("0.7.0"))
 def test_a_row_that_a_release_left_keeps_its_baggage(release, engine, client):
     load_outbox(release, "sqlalchemy", engine.url.database)
