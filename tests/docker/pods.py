@@ -92,19 +92,6 @@ class Pods:
         scheme = checked.get("scheme", "HTTP").lower()
         return f"{scheme}://{self.addresses[node]}:{ports[checked['port']]}{checked['path']}"
 
-    def scale(self, replicas: int) -> None:
-        """Change the manifest to this number of nodes, as the chart does."""
-        self._nodes["spec"]["replicas"] = replicas
-        domain = self._nodes["spec"]["serviceName"]
-        [container] = self._nodes["spec"]["template"]["spec"]["containers"]
-        [members] = [each for each in container["env"] if each["name"] == "QUORATE_CLUSTER"]
-        members["value"] = ",".join(f"{node}={node}.{domain}:7600" for node in self.nodes)
-
-    def run(self, node: str, *command: str) -> None:
-        """Run a command in a pod, as `kubectl exec` does. It must succeed."""
-        status, output = self._container(node).exec_run(list(command))
-        assert status == 0, output.decode()
-
     def start_node(self, name: str) -> None:
         """Start a pod of the StatefulSet, with the volume that belongs to this pod name."""
         domain = self._nodes["spec"]["serviceName"]
@@ -125,12 +112,6 @@ class Pods:
         """End a pod at once, as when its host fails."""
         self._container(name).kill()
         return self.ended(name)
-
-    def delete_disk(self, node: str) -> None:
-        """Delete the volume of a pod that does not run."""
-        volume = f"{self._project}-data-{node}"
-        self._volumes.remove(volume)
-        self._client.volumes.get(volume).remove()
 
     def _container(self, name: str) -> Any:
         return self._client.containers.get(f"{self._project}-{name}")

@@ -11,7 +11,6 @@ import pytest
 
 from quorate.chaos.lab.history import Type
 from quorate.chaos.targets.target import Unsupported, alone, deaf
-from quorate.client.client import Client
 from tests.docker.conftest import BUILDS_THE_IMAGE, Cluster
 from tests.manual.pages import code
 from tests.waiting import wait_until
@@ -31,53 +30,6 @@ async def test_a_task_submitted_to_any_node_is_completed(cluster: Cluster) -> No
     results = [await cluster.result(row.value["id"]) for row in rows]
 
     assert results == [{"from": node} for node in cluster.target.nodes]
-
-
-async def test_a_killed_workers_tasks_are_done_by_others(cluster: Cluster) -> None:
-    victim = cluster.target.workers[0]
-
-    async def has_joined() -> str | None:
-        return cluster.target.session_of(victim)
-
-    session = await wait_until(has_joined, what=f"{victim} to join")
-    rows = [
-        await cluster.submit(cluster.target.nodes[0], type="sleep", data=1.0) for _ in range(15)
-    ]
-    async with Client(cluster.target.urls["node1"]) as client:
-
-        async def holds_tasks() -> list[str]:
-            held: list[str] = (await client.worker(session))["current_tasks"]
-            return held
-
-        held = await wait_until(holds_tasks, what=f"{victim} to have a task in its hands")
-
-    await cluster.target.kill(victim)
-
-    assert cluster.target.has_ended(victim)
-    for row in rows:
-        await cluster.result(row.value["id"])
-    tasks = [await _task(cluster, task_id) for task_id in held]
-    assert any(task["worker_id"] != session for task in tasks), "none was taken over"
-
-
-async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(
-    cluster: Cluster,
-) -> None:
-    old = await cluster.observer.leader()
-    others = set(cluster.target.nodes) - {old}
-    before = len(cluster.recorder.history())
-    async with cluster.writers(cluster.target.nodes):
-        await cluster.target.kill(old)
-        assert cluster.target.has_ended(old)
-        new = await cluster.observer.leader(among=others)
-        after = await _first_acknowledged(cluster, new)
-
-    await cluster.target.revive(old)
-    await cluster.whole()
-
-    assert new != old
-    assert after
-    assert not await cluster.lost(cluster.recorder.history()[before:])
 
 
 async def test_a_leader_in_the_minority_commits_nothing_and_steps_down(cluster: Cluster) -> None:

@@ -1,4 +1,7 @@
-"""Every experiment holds in containers, on the image that Compose builds."""
+"""Experiments hold in containers, on the image that Compose builds.
+
+`tests/chaos` runs every experiment on local processes.
+"""
 
 import os
 import subprocess
@@ -9,7 +12,6 @@ import docker
 import pytest
 
 from quorate.chaos.checkers.verdicts import Status
-from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.runner import DOCKER, ClusterSite
 from quorate.chaos.targets import compose
 from quorate.chaos.targets.engine import Engine
@@ -19,23 +21,16 @@ from tests.manual.pages import ROOT
 
 pytestmark = pytest.mark.timeout(900)
 
-MAIN = {"kill-a-worker", "kill-the-leader", "network-partition"}
+# The commands of `chaos/README.md`, and the experiments that need the containers' disks or a bug.
+NAMES = ["kill-a-worker", "kill-the-leader", "network-partition"]
+NAMES += ["two-clusters", "every-node-has-the-same-bug"]
 
 
-@pytest.mark.parametrize(
-    "name", [n if n in MAIN else pytest.param(n, marks=pytest.mark.extended) for n in SHEETS]
-)
+@pytest.mark.parametrize("name", NAMES)
 async def test_an_experiment_holds(name, free_port):
     outcome = await concluded(name, ClusterSite(DOCKER, free_port), is_broken=False)
 
     assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
-
-
-@pytest.mark.extended
-async def test_two_of_four_containers_are_no_majority(free_port):
-    outcome = await concluded("network-partition", ClusterSite(DOCKER, free_port), is_broken=True)
-
-    assert outcome.status is Status.BROKEN, explain(outcome, outcome.sheet.promises)
 
 
 def test_experiments_reuse_the_layers_that_compose_has_built(monkeypatch):

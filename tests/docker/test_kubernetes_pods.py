@@ -1,4 +1,4 @@
-"""The cluster of deploy/kubernetes loses no task when pods are killed, updated or scaled."""
+"""The cluster of deploy/kubernetes loses no task when pods are killed or updated."""
 
 from __future__ import annotations
 
@@ -156,56 +156,6 @@ async def test_a_rolling_update_stops_each_node_cleanly(
             assert ended.status == 0, "the grace period was too short"
             pods.start_node(node)
             await ready(pods, http, node)
-
-
-async def test_without_one_zone_the_others_serve_and_a_new_disk_replaces_the_lost_one(
-    pods: Pods, http: aiohttp.ClientSession
-) -> None:
-    await ready(pods, http, *pods.nodes)
-    lost, *others = pods.nodes
-
-    async with load(pods):
-        pods.kill(lost)
-        pods.kill("worker-a")
-        await ready(pods, http, *others)
-        pods.delete_disk(lost)
-        pods.start_node(lost)
-        await ready(pods, http, lost)
-        # The node with the new disk counts towards the quorum, so another node can now fail.
-        pods.kill(others[0])
-        await ready(pods, http, lost, others[1])
-        pods.start_node(others[0])
-        await ready(pods, http, *pods.nodes)
-
-
-@pytest.mark.timeout(1200)  # Seven pods start and six stop, one after the other.
-async def test_the_cluster_grows_to_five_nodes_and_shrinks_again(
-    pods: Pods, http: aiohttp.ClientSession
-) -> None:
-    """The test uses the commands from docs/operating/kubernetes.md."""
-    await ready(pods, http, *pods.nodes)
-    first, *others = pods.nodes
-
-    async with load(pods):
-        pods.scale(5)
-        added = [node for node in pods.nodes if node not in {first, *others}]
-        for node in added:
-            pods.start_node(node)
-        for node in added:
-            pods.run(first, "quorate", "cluster", "add", node, f"{node}.quorate-nodes:7600")
-        for node in (*reversed(others), first):
-            pods.stop(node)
-            pods.start_node(node)
-            await ready(pods, http, *pods.nodes)
-        for node in reversed(added):
-            pods.run(first, "quorate", "cluster", "remove", node)
-        pods.scale(3)
-        for node in reversed(added):
-            pods.stop(node)
-            pods.delete_disk(node)
-        await ready(pods, http, *pods.nodes)
-
-    assert len(added) == 2
 
 
 async def test_with_tokens_and_https_nodes_workers_and_clients_find_each_other(

@@ -3,7 +3,11 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.runbooks.pages import FOLDER, runbooks
+
+pytestmark = pytest.mark.scan
 
 # These only name a command, or are meant to delete everything.
 NO_RUNBOOKS = {

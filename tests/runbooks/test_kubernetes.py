@@ -94,11 +94,9 @@ async def members(site):
     return [each["id"] for each in (await site.settled())["members"]]
 
 
+# The manifests are the chart with its defaults. The other tests install the chart itself.
 @pytest.mark.parametrize(
-    "site",
-    ["helm install quorate deploy/helm/quorate -n quorate", "kubectl apply -k deploy/kubernetes"],
-    ids=["chart", "manifests"],
-    indirect=True,
+    "site", ["kubectl apply -k deploy/kubernetes"], ids=["manifests"], indirect=True
 )
 async def test_a_new_installation_runs_a_task_and_refuses_strangers(site):
     async with Client(site.urls, token=(site.folder / "tokens/app").read_text()) as client:

@@ -41,7 +41,6 @@ async def lose_disks(site, *, keep_as=None):
     await wait_until(has_noticed, what="a line in the log", timeout_seconds=SECONDS)
 
 
-@pytest.mark.faults
 async def test_the_tools_lead_to_the_runbook_which_brings_all_tasks_back(site, tasks, runbook):
     await site.run("quorate cluster lead node1")
     await lose_disks(site)

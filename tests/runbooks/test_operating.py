@@ -27,7 +27,6 @@ async def accepts_tasks(host):
     await wait_until(submitted, what=f"{host.id} to accept tasks", timeout_seconds=SECONDS)
 
 
-@pytest.mark.integration
 async def test_replacing_a_data_directory_keeps_the_quota(site, tasks, runbook):
     book = runbook("operating.md#replace-a-data-directory")
     quota = (await site.settled())["disk_bytes_max"]
