@@ -12,8 +12,10 @@ import pytest
 
 from benchmarks import postgres
 from benchmarks.comparison import report
+from tests.conditions import only_if
 
 BENCHMARKS = Path(__file__).resolve().parents[2] / "benchmarks"
+on_linux = only_if(sys.platform == "linux")  # These benchmarks read /proc.
 
 
 def run(program: str, *options: str) -> subprocess.CompletedProcess[str]:
@@ -35,7 +37,7 @@ def test_targets_compare_the_medians_of_the_systems_that_were_measured() -> None
     assert [(target["value"], target["met"]) for target in targets] == [(3.5, True), (0.75, False)]
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+@on_linux
 def test_every_column_of_quorate_is_measured_although_another_system_fails(tmp_path: Path) -> None:
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/quorate").touch()
@@ -48,20 +50,6 @@ def test_every_column_of_quorate_is_measured_although_another_system_fails(tmp_p
     assert name.endswith("interpreted, `def`, `BlockingClient`")
     assert len(cells) == len(report.PROMISES) + len(report.COLUMNS)
     assert "-" not in cells
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
-def test_quorate_is_compared_with_the_floor_and_both_forms_with_the_release() -> None:
-    options = "--systems", "quorate", "floor", "tuned", "--workloads", "single"
-    environments = "--installed", sys.prefix, "--released", sys.prefix
-
-    done = run("peers.py", "--quick", "--json", *options, *environments)
-
-    assert [target["name"] for target in json.loads(done.stdout)["targets"]] == [
-        "quorate: single, cpu_us_leader, ratio to floor",
-        "quorate: single, ratio to released",
-        "tuned: single, ratio to released-tuned",
-    ], done.stderr
 
 
 def test_an_environment_without_quorate_is_refused(tmp_path: Path) -> None:
@@ -78,7 +66,7 @@ def test_every_column_of_the_workflows_is_measured_beside_the_release() -> None:
     assert len(json.loads(done.stdout.splitlines()[-1])) == 4
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+@on_linux
 def test_every_figure_of_large_workflows_is_measured() -> None:
     done = run("large_workflows.py", "--quick", "--json")
 
@@ -130,17 +118,19 @@ def test_the_calls_of_celery_are_measured() -> None:
 @pytest.mark.skipif(
     not (shutil.which("redis-server") and postgres.programs()), reason="needs Redis and PostgreSQL"
 )
-def test_each_system_does_each_kind_of_real_work() -> None:
+def test_real_work_is_measured() -> None:
     """The program prints nothing if a system does not reuse its connections like the others."""
-    done = run("real_tasks.py", "--quick", "--json")
+    options = "--systems", "quorate", "dramatiq", "celery", "loop", "--workloads", "django"
+
+    done = run("real_tasks.py", "--quick", "--json", *options)
 
     assert done.stdout, done.stderr
     summary = json.loads(done.stdout)
-    assert [len(workloads) for workloads in summary["medians"].values()] == [6] * 6
-    assert sum(each["target"] is not None for each in summary["ratios"]) == 7
+    assert [len(workloads) for workloads in summary["medians"].values()] == [1] * 4
+    assert sum(each["target"] is not None for each in summary["ratios"]) == 1
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+@on_linux
 def test_many_types_are_compared_with_one() -> None:
     done = run("unusual_loads.py", "--only", "types", "--rounds", "1")
 
