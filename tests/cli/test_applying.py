@@ -276,7 +276,6 @@ async def test_each_changed_option_is_printed(client):
     )
 
 
-@pytest.mark.slow
 async def test_the_options_of_more_types_than_fit_into_a_request_are_applied(client):
     handlers = [task(f"type{number}", priority=7)(lambda: None) for number in range(1_001)]
 

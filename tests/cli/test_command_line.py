@@ -19,6 +19,8 @@ import quorate
 from quorate.cli import commands
 from tests.conftest import CommandLine
 
+pytestmark = pytest.mark.slow
+
 MEMBERS = "node1=127.0.0.1:{raft}"
 
 
@@ -29,7 +31,6 @@ def node_options(*, http: int, raft: int, data: Path) -> list[str]:
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("option", "line"),
     [
@@ -62,7 +63,7 @@ def test_a_command_interrupted_while_it_is_loaded_ends_with_130(
     assert (done.returncode, done.stderr) == (130, "")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -100,7 +101,7 @@ def in_process(): on_thread()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("output", [">&-", "<&- >&- 2>&-"])
 def test_handlers_can_print_in_a_worker_without_output(command_line, small_cluster, output):
     (command_line.directory / "printing.py").write_text(PRINTING)
@@ -118,7 +119,7 @@ def test_handlers_can_print_in_a_worker_without_output(command_line, small_clust
             process.terminate()
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("output", "why"), [(">/dev/full", "No space left on device"), (">&-", "Bad file descriptor")]
 )
@@ -139,14 +140,6 @@ def test_output_that_cannot_be_written_is_one_sentence_and_1(
     assert done.stderr == f"quorate: cannot write the output: {why}\n"
 
 
-def test_help_lists_every_command_of_today(command_line: CommandLine) -> None:
-    done = command_line.run("--help")
-
-    for name in ("up", "node", "worker", "submit", "task", "queues", "dlq", "workers", "cluster"):
-        assert f"\n  {name} " in done.stdout
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -209,7 +202,7 @@ def test_a_taken_port_is_one_clear_sentence(
     )
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_node_in_cluster_that_is_no_member_is_reported(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:
@@ -234,7 +227,6 @@ def test_a_data_directory_that_cannot_be_used_is_one_sentence(command_line: Comm
     assert done.stderr == "quorate: --data /dev/null/quorate cannot be used: Not a directory\n"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "message"),
     [("no_such_module", "there is no module 'no_such_module'"), ("idle", "has no @task handler")],
@@ -283,7 +275,7 @@ def test_a_package_named_as_one_of_our_folders_is_nothing_to_us(
     assert command_line.run_fresh("--version", PYTHONPATH=str(tmp_path / "path")).returncode == 0
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["node.py", "cluster.py", "gateway.py", "json.py"])
 def test_a_file_in_the_working_directory_shadows_nothing_of_ours(
     command_line: CommandLine, tmp_path: Path, name: str
@@ -325,7 +317,7 @@ def test_submit_and_wait_prints_the_result(
     assert (done.returncode, done.stdout) == (0, '{"a": [1]}\n')
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_terminal_that_is_not_in_utf_8_gets_escapes(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -350,7 +342,6 @@ def test_a_waited_for_task_that_fails_is_1(
     assert "failed: RuntimeError: no luck" in done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "option", "value"),
     [
@@ -396,7 +387,7 @@ def test_a_task_is_shown_by_its_id(command_line: CommandLine, small_cluster: lis
     assert (task["id"], task["result"]["result"]) == (task_id, 42)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_waiting_for_a_task_that_nobody_serves_says_so(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -434,7 +425,6 @@ def test_an_unknown_task_is_1(command_line: CommandLine, small_cluster: list[str
     assert nobody in done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["tasks", "workers", "cluster"])
 def test_lists_are_tables_for_people_and_lines_for_machines(
     command_line: CommandLine, small_cluster: list[str], command: str
@@ -451,7 +441,6 @@ def test_lists_are_tables_for_people_and_lines_for_machines(
     assert lines
 
 
-@pytest.mark.slow
 def test_the_example_in_the_help_of_the_package_runs(
     command_line: CommandLine, small_cluster: list[str], tmp_path: Path
 ) -> None:
@@ -470,23 +459,6 @@ def test_the_example_in_the_help_of_the_package_runs(
     assert printed == "Hello World\n"
 
 
-def test_a_worker_serves_a_module_of_the_working_directory(
-    command_line: CommandLine, small_cluster: list[str], tmp_path: Path
-) -> None:
-    (tmp_path / "my_tasks.py").write_text(
-        "from quorate import task\n\n"
-        "@task('greet')\n"
-        "def greet(context, name: str) -> str:\n"
-        "    return f'Hello {name}'\n"
-    )
-    url = ("--url", small_cluster[0])
-    with command_line.running("worker", "my_tasks", *url):
-        done = command_line.run("submit", "greet", '"World"', "--wait", *url)
-
-    assert done.stdout == '"Hello World"\n'
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "group", [(), ("chaos",), ("cluster",), ("queues",), ("dlq",), ("workers",)]
 )

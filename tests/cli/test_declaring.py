@@ -28,6 +28,8 @@ from quorate.testing.cluster import MemoryCluster
 from tests.waiting import until
 from tests.worker.loading.programs import write_program
 
+pytestmark = pytest.mark.slow
+
 ADVICE = "Run `apply`, with your --application if you give one"
 
 
@@ -89,7 +91,6 @@ async def apply(client, *objects, **options):
     return [(each.name, each.change) async for each in applying]
 
 
-@pytest.mark.slow
 def test_a_worker_alone_runs_the_schedule_of_its_module(quorate_cluster, command_line, tmp_path):
     write_program(tmp_path, {"shop/a.py": "@schedule(every=1)\n@task\ndef report(): pass"})
 
@@ -316,7 +317,6 @@ async def test_an_option_that_a_node_refuses_is_refused_where_it_is_written(clie
         schedule(**body)
 
 
-@pytest.mark.slow
 def test_the_check_of_a_worker_refuses_the_task_of_a_schedule(command_line, tmp_path):
     write_program(tmp_path, {"shop/a.py": "@schedule(every=9)\n@task(priority=99)\ndef a(): pass"})
 
@@ -325,7 +325,6 @@ def test_the_check_of_a_worker_refuses_the_task_of_a_schedule(command_line, tmp_
     assert (done.returncode, "task.priority must" in done.stderr) == (2, True)
 
 
-@pytest.mark.slow
 async def test_a_lowered_limit_holds_from_the_first_task(
     quorate_cluster, client, start, command_line, tmp_path
 ):

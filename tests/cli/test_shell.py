@@ -11,6 +11,8 @@ import pytest
 
 from quorate.cli.shell import CommandFailed, execute
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_command_that_takes_too_long_is_an_error() -> None:
     with pytest.raises(CommandFailed, match=r"killed after 0\.01 s"):

@@ -13,6 +13,8 @@ from quorate.cli.up.narration import HumanNarrator, JsonNarrator
 from quorate.logs import JsonFormatter, LineFormatter
 from tests.conftest import CommandLine
 
+pytestmark = pytest.mark.slow
+
 # Sets the window's title, clears the screen with a one-character sequence, returns to the start of
 # the line, reverses the direction of the text, and colours it.
 HOSTILE = "a\x1b]0;title\x07\x9b2J\r\x7f\u202e\x1b[31mz"
@@ -110,7 +112,6 @@ def test_a_dash_is_not_taken_for_the_name_of_a_file(command_line, option) -> Non
     assert "write ./-" in done.stderr
 
 
-@pytest.mark.slow
 def test_a_line_feed_in_a_name_starts_no_line(command_line, quorate_cluster) -> None:
     name = "a\nforged\tline"
     with BlockingClient(quorate_cluster.url) as client:

@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("source", ["def broken(:", "import missing_library", "1 / 0"])
 def test_the_traceback_has_only_the_applications_files(command_line, tmp_path, source):

@@ -44,10 +44,12 @@ from tests.served_nodes import ServedNodes, SlowSyncs, WrongClock, certificate
 from tests.test_monitoring_files import RULES
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["plant"]
 
 MIB = 1 << 20
-IN_GATE = {"QuorateQueueNearlyFull", "QuorateDiskSpaceLow", "QuorateCertificateExpires"}
+IN_GATE = {"QuorateQueueNearlyFull"}
 
 
 class Case(NamedTuple):

@@ -32,6 +32,7 @@ HISTORIES = {
     "the cluster gets a name": ("uuu -uu auu a-u aau aa-" + " aaa" * 9, []),
     "it gets a name, and a node stays down": ("uuu auu aau" + " aaa" * 9 + " -aa" * 9, []),
 }
+IN_GATE = {"all nodes are down", "a rolling restart"}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -57,7 +58,7 @@ async def texts(tmp_path_factory):
 @pytest.mark.parametrize(
     ("history", "clusters"),
     [
-        pytest.param(*case, id=name, marks=pytest.mark.integration if len(case[0]) > 500 else ())
+        pytest.param(*case, id=name, marks=() if name in IN_GATE else pytest.mark.integration)
         for name, case in HISTORIES.items()
     ],
 )

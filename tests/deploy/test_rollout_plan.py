@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = Path(__file__).resolve().parents[2] / "deploy/helm/quorate/files/rollout.py"
 plan = runpy.run_path(str(SCRIPT))["plan"]
 

@@ -9,6 +9,8 @@ import pytest
 
 from quorate.tracing.active import is_configured
 
+pytestmark = pytest.mark.slow
+
 ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 PROTOCOL = "OTEL_EXPORTER_OTLP_PROTOCOL"
 

@@ -70,7 +70,6 @@ def silent_port() -> Iterator[int]:
         yield server.getsockname()[1]
 
 
-@pytest.mark.integration
 def test_the_last_spans_are_sent_at_the_end(tmp_path: Path) -> None:
     provider = provider_of(FileExporter(tmp_path / "spans"))
 

@@ -11,6 +11,8 @@ from quorate.tracing.export import Export
 from quorate.tracing.sampling import Sampling
 from quorate.tracing.spans import Spans
 
+pytestmark = pytest.mark.slow
+
 QUARTER = sampling.TraceIdRatioBased(0.25)
 
 

@@ -32,6 +32,8 @@ from quorate.tracing.active import attached, current_ids
 from tests.tokens import write_tokens
 from tests.tracing.process_handlers import where_in_process
 
+pytestmark = pytest.mark.slow
+
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 BODY = {"type": "where", "data": None}
 PARENT = f"00-{TRACE}-b7ad6b7169203331"
@@ -70,7 +72,6 @@ def traces(spans: Sequence[ReadableSpan]) -> set[str]:
     return {trace.format_trace_id(span.context.trace_id) for span in spans if span.context}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["where", "where_async", "where_in_process"])
 def test_a_task_has_one_trace(
     quorate_cluster: MemoryCluster,
@@ -153,7 +154,6 @@ async def test_a_submission_belongs_to_the_current_span(
     }
 
 
-@pytest.mark.slow
 def test_each_attempt_has_a_span(
     quorate_cluster: MemoryCluster, recorded: InMemorySpanExporter
 ) -> None:

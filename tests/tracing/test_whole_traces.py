@@ -13,6 +13,8 @@ from quorate.tracing import active
 from tests.conftest import StartCluster
 from tests.tracing.collector import Received, collecting
 
+pytestmark = pytest.mark.slow
+
 CALLERS = 32
 TASKS = 1_000
 

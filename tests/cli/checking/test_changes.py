@@ -105,6 +105,7 @@ CHANGES = {
         COOL_OFF, f'    assert stage in ("fresh", "backoff")\n{COOL_OFF}', stops=CHARGED
     ),
 }  # fmt: skip
+IN_GATE = {"nothing", "insert a step before a signal", "rename a field of a result"}
 
 
 async def bring_to_stages(cluster, client, old):
@@ -170,15 +171,13 @@ async def reached(client, task_id):
     return [*(each["name"] for each in steps if each["kind"] != "signal"), *task["blocked_on"]]
 
 
-def case(name):
-    """The gate runs the first change that does each kind of harm, and the first that does none."""
-    kinds = {each: set(harms.values()) or {None} for each, (_, harms) in CHANGES.items()}
-    earlier = list(kinds.values())[: list(kinds).index(name)]
-    is_first = bool(kinds[name].difference(*earlier))
-    return pytest.param(name, marks=() if is_first else pytest.mark.integration)
-
-
-@pytest.mark.parametrize("name", [case(name) for name in CHANGES])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=() if name in IN_GATE else pytest.mark.integration)
+        for name in CHANGES
+    ],
+)
 async def test_the_check_agrees_with_the_deployment(name, quorate_cluster, monkeypatch):
     source, harms = CHANGES[name]
     monkeypatch.setattr(findings, "EXAMPLES_MAX", 100)

@@ -1,6 +1,10 @@
 """Findings are grouped, and their number is bounded."""
 
+import pytest
+
 from quorate.cli.checking.findings import EXAMPLES_MAX, GROUPS_MAX, Finding, Findings
+
+pytestmark = pytest.mark.slow
 
 
 def test_texts_that_differ_only_in_values_share_a_group():

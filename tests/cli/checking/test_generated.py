@@ -18,6 +18,8 @@ from tests.worker.steps.generated.programs import KINDS, SHUFFLES, generate
 from tests.worker.steps.generated.trials import Report, Settings, Trials
 from tests.worker.steps.generated.user import Plan, User
 
+pytestmark = pytest.mark.slow
+
 # The others behave differently in each run on purpose, which the check rightly reports.
 REPEATABLE = KINDS - {*SHUFFLES, "own_error", "alert"}
 

@@ -10,6 +10,8 @@ from tests.fixtures.test_released import WAYS, reopening
 from tests.upgrade import workflows_of_0_3_0
 from tests.upgrade.released import fixtures_of
 
+pytestmark = pytest.mark.slow
+
 SOURCE = Path(workflows_of_0_3_0.__file__).read_text()
 FIXTURE = fixtures_of("0.3.0") / "workflows"
 WRITTEN = json.loads((FIXTURE / "contents.json").read_text())

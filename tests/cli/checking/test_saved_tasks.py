@@ -1,7 +1,11 @@
 """A task that is read while it runs fits the steps that are read with it."""
 
+import pytest
+
 from quorate import Client
 from quorate.cli.checking.saved_tasks import read_rest
+
+pytestmark = pytest.mark.slow
 
 
 async def test_a_restart_between_the_task_and_its_steps_brings_its_checkpoint(quorate_cluster):

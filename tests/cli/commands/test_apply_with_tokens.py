@@ -10,6 +10,8 @@ from quorate import BlockingClient, InvalidRequest, Worker, WorkerSettings
 from quorate.gateway.access.tokens import digest_of, format_token, new_token, token_of
 from quorate.testing.cluster import MemoryCluster
 
+pytestmark = pytest.mark.slow
+
 SHOP = """
 from quorate import Limit, task
 
@@ -53,7 +55,6 @@ async def register_worker(command_line):
         worker.stop()
 
 
-@pytest.mark.slow
 def test_a_task_that_is_submitted_by_name_gets_the_applied_options(client, command_line):
     assert changed_types(command_line, "--dry-run") == ["buy"]
     assert changed_types(command_line) == ["buy"]
@@ -102,7 +103,6 @@ def test_a_dry_run_names_the_limit_that_the_token_may_not_change(command_line):
     assert "changing the limit carrier needs a token for all queues" in done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("client")
 def test_a_limited_token_cannot_set_options(command_line, tmp_path):
     changed_types(command_line)

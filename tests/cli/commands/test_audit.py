@@ -6,8 +6,9 @@ import pytest
 
 from quorate import BlockingClient
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_a_list_that_is_cut_short_says_so(command_line, quorate_cluster):
     url = {"QUORATE_URL": quorate_cluster.url}
     with BlockingClient(quorate_cluster.url) as client:

@@ -12,6 +12,8 @@ import pytest
 
 from tests.conftest import CommandLine
 
+pytestmark = pytest.mark.slow
+
 OLD = Path(__file__).resolve().parents[2] / "fixtures" / "version-0.2.backup"
 
 
@@ -60,7 +62,7 @@ def test_a_file_that_cannot_be_written_is_named(
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_backup_goes_through_a_pipe_into_a_check(
     command_line: CommandLine, small_cluster: list[str], tmp_path: Path
 ) -> None:

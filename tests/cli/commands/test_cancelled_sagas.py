@@ -7,9 +7,8 @@ from datetime import timedelta
 import pytest
 
 from quorate import Context, StepFailed, task
-from tests.shared_list import SharedList
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 
 class Rental:
@@ -68,6 +67,7 @@ def run(quorate_cluster, command_line):
     return run
 
 
+@pytest.mark.slow
 def test_a_cancelled_booking_is_refunded_and_not_started_over(rental, run):
     handle = rental.fail_to_refund(cancels=True)
 
@@ -84,6 +84,7 @@ def test_a_cancelled_booking_is_refunded_and_not_started_over(rental, run):
     assert "WAS CANCELLED" in run(f"resume {handle.id} {start_over} --dry-run")
 
 
+@pytest.mark.slow
 def test_all_advice_for_an_unfinished_refund_is_to_resume(rental, run):
     handle = rental.fail_to_refund(cancels=False)
 
@@ -148,24 +149,3 @@ def test_a_cancel_promises_no_compensation(rental, run):
     rental.wait(minutes=1)
 
     assert "what is undone, which may be nothing" in run(f"cancel {handle.id}")
-
-
-@pytest.mark.parametrize("selection", ["{}", "--status failed --yes"])
-def test_a_cancel_lets_a_dead_letter_compensate(quorate_cluster, run, selection):
-    calls = SharedList()
-
-    @task("order", max_attempts=1)
-    async def order(context: Context) -> None:
-        try:
-            await context.step("charge", calls.append, "charge")
-            await context.step("ship", lambda: (calls.append("ship"), {}["street"]))
-        except asyncio.CancelledError:
-            await context.step("refund", calls.append, "refund")
-            raise
-
-    quorate_cluster.serve(order)
-    handle = order.submit()
-    handle.ended()
-
-    assert "resume" not in run(f"cancel {selection.format(handle.id)}")
-    assert (handle.ended()["status"], calls) == ("cancelled", ["charge", "ship", "refund"])

@@ -14,8 +14,9 @@ from tests.conftest import CommandLine
 from tests.served_nodes import ServedNodes
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_a_node_is_taken_in_leads_and_is_let_go(
     command_line: CommandLine, small_cluster: list[str], tmp_path: Path, free_port: int
 ) -> None:
@@ -60,7 +61,7 @@ def test_a_change_that_is_refused_is_one_sentence_and_1(
     assert done.stderr == "quorate: node9 is not a member (member_unknown)\n"
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_a_preferred_node_is_shown_and_takes_the_leadership_back(
     command_line, tmp_path, monkeypatch
 ):

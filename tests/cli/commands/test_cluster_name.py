@@ -12,6 +12,8 @@ from quorate.cli.doctor.survey import Node, Survey
 from quorate.gateway.access.shared_settings import SharedSettings
 from tests.served_nodes import ServedNodes
 
+pytestmark = pytest.mark.slow
+
 NAME = 'Zürich "prod" <b>'
 
 
@@ -22,7 +24,6 @@ async def named(tmp_path):
         yield nodes
 
 
-@pytest.mark.slow
 async def test_the_responses_and_every_series_have_the_name(named):
     text = await (await named.http.get(f"{named.urls['node1']}/metrics")).text()
 
@@ -32,7 +33,6 @@ async def test_the_responses_and_every_series_have_the_name(named):
         assert (await named.call("GET", path))[1]["cluster_name"] == NAME
 
 
-@pytest.mark.slow
 async def test_each_question_begins_with_the_name(named):
     await named.call("POST", "/tasks", type="t", data=1)
 

@@ -1,5 +1,9 @@
 """`quorate submit --debounce` says what has become of the data."""
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 
 def test_a_replacement_is_told_from_a_dropped_submission(quorate_cluster, command_line):
     flags = ("--url", quorate_cluster.url, "--debounce", "900", "--unique-key", "k")

@@ -7,6 +7,8 @@ from quorate.cli.commands.backup import backup
 from quorate.cli.commands.gateway import gateway
 from quorate.cli.commands.node import node
 
+pytestmark = pytest.mark.slow
+
 HTTPS = ("HTTP_TLS_CERT", "HTTP_TLS_KEY", "HTTP_TLS_CLIENT_CA")
 OF_NODES = ("TLS_CERT", "TLS_KEY", "TLS_CA", "TOKENS_FILE", "BACKUP_DIR", "BACKUP_ENCRYPT_TO")
 NODE = ["--id=node1", "--cluster=node1=127.0.0.1:1", "--data=data"]

@@ -9,9 +9,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from quorate import BlockingClient
 from quorate.cli.commands.events import command_line as line_of
 from quorate.cli.commands.events import event_line
-from tests.conftest import CommandLine, one_node
+from tests.conftest import CommandLine
+
+pytestmark = pytest.mark.slow
 
 EVENT = {
     "position": "1-5b2e9c-1f4-3",
@@ -44,7 +47,6 @@ def interrupted(process: subprocess.Popen[str]) -> int:
     return process.returncode
 
 
-@pytest.mark.slow
 def test_events_are_followed_until_ctrl_c(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -85,7 +87,6 @@ def test_the_log_is_followed_command_by_command_until_ctrl_c(
         assert interrupted(process) == 0
 
 
-@pytest.mark.slow
 def test_machines_are_given_the_commands_whole(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -117,7 +118,6 @@ def test_two_places_to_begin_at_are_misuse(
     assert "cannot be combined" in done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["events", "monitor", "keys"])
 def test_no_cluster_is_one_sentence_and_1(
     command_line: CommandLine, free_port: int, command: str
@@ -130,41 +130,20 @@ def test_no_cluster_is_one_sentence_and_1(
     assert len(done.stderr.splitlines()) == 1
 
 
-@pytest.fixture
-def own_node(command_line):
-    """In the shared cluster, other tests leave tasks and lost workers behind."""
-    with one_node(command_line) as urls:
-        yield urls[0]
+def test_keys_tells_how_many_there_are_of_what(command_line: CommandLine, quorate_cluster) -> None:
+    url = ("--url", quorate_cluster.url)
+    with BlockingClient(quorate_cluster.url) as client:
+        client.register(queues=["other"])
+        ids = {client.submit("nobody").id for _ in range(4)}
 
-
-@pytest.mark.slow
-def test_keys_tells_how_many_there_are_of_what(command_line: CommandLine, own_node: str) -> None:
-    url = ("--url", own_node)
-    task_id = command_line.run("submit", "nobody", "--queue", "elsewhere", *url).stdout.strip()
-
-    table = command_line.run("keys", *url).stdout
+    table = command_line.run("keys", *url).stdout.splitlines()
     rows = command_line.run("keys", "tasks:p*", "--json", *url).stdout.splitlines()
 
-    assert [line.split()[0] for line in table.splitlines()][-3:] == [
-        *("queues", "workers:active", "nodes"),
-    ]
-    assert json.loads(rows[0]) == {"key": "tasks:pending", "count": 1, "some": [task_id]}
-
-
-@pytest.mark.slow
-def test_keys_tells_people_that_there_are_more_and_machines_names_alone(
-    command_line: CommandLine, own_node: str
-) -> None:
-    url = ("--url", own_node)
-    for _ in range(4):
-        command_line.run("submit", "nobody", "--queue", "elsewhere", *url)
-
-    (_header, line) = command_line.run("keys", "tasks:pending", *url).stdout.splitlines()
-    row = json.loads(command_line.run("keys", "tasks:pending", "--json", *url).stdout)
-
-    assert line.endswith(", …")
-    assert len(row["some"]) == 3
-    assert "…" not in row["some"]
+    row = json.loads(rows[0])
+    assert [line.split()[0] for line in table][-3:] == ["queues", "workers:active", "nodes"]
+    assert next(line for line in table if line.startswith("tasks:pending")).endswith(", …")
+    assert (row["key"], row["count"], len(row["some"])) == ("tasks:pending", 4, 3)
+    assert set(row["some"]) < ids
 
 
 def test_an_event_is_one_line_whatever_its_error() -> None:

@@ -7,8 +7,9 @@ import pytest
 from quorate import BlockingClient
 from tests.worker.emitting_handlers import tell_plain
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_output_is_printed_as_lines_as_text_or_as_json(quorate_cluster, command_line):
     quorate_cluster.serve(tell_plain)
     task_id = tell_plain.submit(["He", "llo\x1b", {"a": 1}, "!"], "no luck").id

@@ -8,6 +8,8 @@ import pytest
 from quorate.cli.commands.limits import add_burst, format_rates
 from quorate.cli.commands.options import named_number, rate, share
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_rate_is_a_count_in_a_period() -> None:
     assert rate("10/60") == {"count": 10, "seconds": 60}

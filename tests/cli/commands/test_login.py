@@ -75,7 +75,6 @@ def test_the_token_goes_to_no_other_cluster(terminal, tmp_path):
     assert all("it needs a valid token" in each for each in said), said
 
 
-@pytest.mark.integration
 def test_a_login_is_renewed_until_the_provider_refuses(terminal, issuer):
     issuer.life_seconds = 12
     log_in(terminal)

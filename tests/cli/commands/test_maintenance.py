@@ -8,10 +8,11 @@ from quorate.cluster.snapshots.offline import read_directory
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.protocol.wire.ids import new_id
 
+pytestmark = pytest.mark.slow
+
 OLD_BACKUP = Path(__file__).parents[2] / "fixtures" / "version-0.2.backup"
 
 
-@pytest.mark.slow
 def test_an_operator_holds_the_cluster_and_refuses_a_type(command_line, quorate_cluster):
     def said(*arguments):
         done = command_line.run(*arguments, QUORATE_URL=quorate_cluster.url)
@@ -25,7 +26,6 @@ def test_an_operator_holds_the_cluster_and_refuses_a_type(command_line, quorate_
     assert said("maintenance", "accept", "bad") == "maintenance mode is off\n"
 
 
-@pytest.mark.slow
 def test_cancelling_an_operation_fails_if_it_comes_too_late(command_line, quorate_cluster):
     url = {"QUORATE_URL": quorate_cluster.url}
     started = command_line.run("queues", "purge", new_id(), "--yes", "--no-wait", **url)

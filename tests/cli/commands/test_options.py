@@ -11,6 +11,8 @@ import pytest
 from quorate.cli.commands import LazyGroup, quorate
 from quorate.cli.commands.options import LEASE_SECONDS_MIN, Number
 
+pytestmark = pytest.mark.slow
+
 NODE = ("node", "--id", "a", "--cluster", "a=127.0.0.1:1", "--data", "nowhere")
 
 

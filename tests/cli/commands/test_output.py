@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorate.cli.commands.output import table_lines
+
+pytestmark = pytest.mark.slow
 
 TASK = {
     "id": "01a20193-2667-756f-9fc1-4a00b19d153e",

@@ -18,6 +18,8 @@ from quorate.worker.context import Context
 from quorate.worker.tasks import task
 from tests.conftest import CommandLine
 
+pytestmark = pytest.mark.slow
+
 
 class Quorate:
     """The command line for one cluster and one queue."""
@@ -57,7 +59,6 @@ def lines(*tasks: Mapping[str, object]) -> str:
     return "".join(json.dumps(task) + "\n" for task in tasks)
 
 
-@pytest.mark.slow
 def test_a_file_s_tasks_are_submitted_in_order(quorate: Quorate, queue: str) -> None:
     ids = [new_id() for _ in range(3)]
     file = lines(*({"id": id_, "type": "a", "data": None, "queue": queue} for id_ in ids))
@@ -70,7 +71,6 @@ def test_a_file_s_tasks_are_submitted_in_order(quorate: Quorate, queue: str) -> 
     assert quorate.told("queues", "purge", queue, "--yes")[0]["done"] == 3
 
 
-@pytest.mark.slow
 def test_each_row_of_a_csv_file_is_a_task(quorate: Quorate, queue: str) -> None:
     file = "\ufeffcity;zip\r\nHelsinki;00100\r\n"
 
@@ -80,7 +80,6 @@ def test_each_row_of_a_csv_file_is_a_task(quorate: Quorate, queue: str) -> None:
     assert (task["type"], task["data"]) == ("a", {"city": "Helsinki", "zip": "00100"})
 
 
-@pytest.mark.slow
 def test_a_wrong_line_is_named_and_nothing_of_its_batch_is_taken(
     quorate: Quorate, queue: str
 ) -> None:
@@ -94,7 +93,7 @@ def test_a_wrong_line_is_named_and_nothing_of_its_batch_is_taken(
     assert quorate.told("tasks", "--queue", queue) == []
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("line", "told"),
     [
@@ -129,7 +128,6 @@ def test_a_paused_queue_is_shown_as_such_until_it_is_resumed(quorate: Quorate, q
     assert quorate.told("queues", "resume", queue)[0]["paused"] is False
 
 
-@pytest.mark.slow
 def test_a_queue_s_settings_are_shown_as_they_are_set(quorate: Quorate, queue: str) -> None:
     rate = ("--rate", "10/60", "--burst", "3")
     shown = quorate.run("queues", "set", queue, "--max-concurrency", "5", *rate)
@@ -144,7 +142,6 @@ def test_a_queue_s_settings_are_shown_as_they_are_set(quorate: Quorate, queue: s
     assert reset["settings"]["max_concurrency"] is None
 
 
-@pytest.mark.slow
 def test_a_change_keeps_the_settings_that_it_does_not_name(command_line, quorate_cluster):
     quorate = Quorate(command_line, quorate_cluster.url)
     rate = {"count": 10, "seconds": 60, "burst": 3}
@@ -161,7 +158,6 @@ def test_a_change_keeps_the_settings_that_it_does_not_name(command_line, quorate
     assert (limit["concurrency"], limit["rate"], limit["per"]) == (2, rate, None)
 
 
-@pytest.mark.slow
 def test_a_paused_limit_is_listed_and_resumed(command_line: CommandLine) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
@@ -181,7 +177,6 @@ def test_a_paused_limit_is_listed_and_resumed(command_line: CommandLine) -> None
         assert [task["id"] for task in found] == [child.id]
 
 
-@pytest.mark.slow
 def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
     made = quorate.run("limits", "set", "openai", "--rate", "100/60", "--per", "tenant")
     listed = quorate.run("limits", "list").stdout.splitlines()
@@ -197,7 +192,6 @@ def test_a_limit_is_set_listed_and_deleted(quorate: Quorate) -> None:
     assert (wrong.returncode, quorate.told("limits")) == (2, [])
 
 
-@pytest.mark.slow
 def test_a_skipped_task_is_a_failure_only_with_strict(command_line) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
@@ -216,7 +210,6 @@ def test_a_skipped_task_is_a_failure_only_with_strict(command_line) -> None:
     assert "1 task skipped" in purges[0].stderr
 
 
-@pytest.mark.slow
 def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_line) -> None:
     with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
         quorate = Quorate(command_line, cluster.url)
@@ -242,7 +235,6 @@ def test_a_deletion_reports_a_running_task_and_an_erasure_removes_it(command_lin
     assert "no task had the tenant 'acmee'" in mistyped.stderr
 
 
-@pytest.mark.slow
 def test_a_task_is_submitted_with_flow_control(quorate: Quorate, queue: str) -> None:
     options = ("--key", "a", "--key-on-failure", "hold", "--tenant", "acme", "--limit", "db=2")
     (task,) = quorate.told("submit", "t", "--queue", queue, *options, "--unique", "60")
@@ -265,7 +257,6 @@ def test_a_task_is_submitted_with_lists_and_objects(quorate, queue):
     assert (task["requires"], task["meta"]) == (["arm", "gpu"], {"query": "a=1", "b": ""})
 
 
-@pytest.mark.slow
 def test_a_purge_asks_first(quorate: Quorate, queue: str) -> None:
     quorate.told("submit", "a", "1", "--queue", queue)
 
@@ -277,7 +268,6 @@ def test_a_purge_asks_first(quorate: Quorate, queue: str) -> None:
     assert quorate.run("queues", "purge", queue, given="y\n").stdout == "1 task deleted\n"
 
 
-@pytest.mark.slow
 def test_dead_letters_are_listed_put_back_and_removed(quorate: Quorate) -> None:
     quorate.told("delete", "--all", "--yes")  # Other tests leave dead letters.
     submit = ("submit", "fail", '"broken"', "--max-attempts", "1", "--wait")
@@ -301,7 +291,6 @@ def test_dead_letters_are_listed_put_back_and_removed(quorate: Quorate) -> None:
     assert quorate.told("queues", "resume", "default")
 
 
-@pytest.mark.slow
 def test_one_that_is_refused_does_not_keep_the_others(quorate: Quorate, queue: str) -> None:
     (task,) = quorate.told("submit", "a", "1", "--queue", queue)
 
@@ -312,7 +301,6 @@ def test_one_that_is_refused_does_not_keep_the_others(quorate: Quorate, queue: s
     assert "'nobody' is not a valid id" in done.stderr
 
 
-@pytest.mark.slow
 def test_a_timeline_is_a_line_a_transition(quorate: Quorate) -> None:
     (task,) = quorate.told("submit", "echo", "1", "--wait")
 
@@ -329,7 +317,6 @@ def test_a_timeline_is_a_line_a_transition(quorate: Quorate) -> None:
     )
 
 
-@pytest.mark.slow
 def test_a_drained_worker_is_no_active_one(
     command_line: CommandLine, quorate_cluster: MemoryCluster
 ) -> None:
@@ -341,7 +328,6 @@ def test_a_drained_worker_is_no_active_one(
     assert quorate.told("workers", "--active") == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [

@@ -14,6 +14,8 @@ from quorate.cli.commands.records import (
     rows_or_json_records,
 )
 
+pytestmark = pytest.mark.slow
+
 TASKS = [{"type": "a", "data": "ä €"}, {"type": "b", "data": [1, {"c": None}]}]
 LINES = '{"type": "a", "data": "ä €"}\n{"type": "b", "data": [1, {"c": null}]}\n'
 ARRAY = '[\n  {"type": "a", "data": "ä €"},\n  {"type": "b", "data": [1, {"c": null}]}\n]\n'

@@ -11,6 +11,8 @@ from quorate import BlockingClient
 from quorate.cli.commands import quorate
 from quorate.cli.commands.repeats import Filter
 
+pytestmark = pytest.mark.slow
+
 
 def test_two_values_of_a_filter_cancel_nothing(command_line, small_cluster):
     mail, sms = uuid.uuid4().hex, uuid.uuid4().hex
@@ -60,7 +62,6 @@ def options_of(command):
             yield from options_of(command.get_command(context, name))
 
 
-@pytest.mark.slow
 def test_every_option_that_selects_is_a_filter():
     single = [each for each in options_of(quorate) if not (each.is_flag or each.multiple)]
 

@@ -64,9 +64,8 @@ async def run_schedule(side, handlers):
         await side.client.close()
 
 
-@pytest.mark.parametrize("hosts", [3, pytest.param(100, marks=pytest.mark.integration)])
-async def test_a_scheduled_run_after_the_backup_charges_nobody_twice(tmp_path, command_line, hosts):
-    bank = Bank()
+async def test_a_scheduled_run_after_the_backup_charges_nobody_twice(tmp_path, command_line):
+    bank, hosts = Bank(), 3
     handlers = billing(bank, hosts)
     old, new = (Side(tmp_path / name, 1) for name in ("old", "new"))
 

@@ -28,7 +28,7 @@ from quorate.protocol.wire.ids import wall_ms
 from tests.cli.commands.test_stray_tasks import Side
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
 
 ORDERS = ("completed", "refunded", "half refunded", "only paid", "unpaid")
 WAIT_SECONDS = 3_600
@@ -99,6 +99,7 @@ async def has_step(side, task_id, name):
     return name in {each["name"] for each in await side.client.steps(task_id)}
 
 
+@pytest.mark.slow
 async def test_the_commands_of_resubmit_settle_each_order(tmp_path, command_line):
     async def run(line):
         done = await asyncio.to_thread(command_line.run, *shlex.split(line)[1:], QUORATE_URL=url)
@@ -272,6 +273,7 @@ def test_a_bulk_resume_warns_of_the_timeouts_of_recovered_workflows(quorate_clus
     assert "AN OVERDUE TIMEOUT FIRES AT ONCE" in run("resume", "--all", "--dry-run").stdout
 
 
+@pytest.mark.slow
 def test_a_restore_counts_the_overdue_waits(quorate_cluster, tmp_path):
     quorate_cluster.serve(checkout := checkout_with({}, is_broken=False))
     checkout.submit("unpaid")

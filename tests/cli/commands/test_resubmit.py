@@ -13,8 +13,9 @@ from quorate.protocol.wire.ids import new_id
 from tests.intervals import DECADE
 from tests.runs_by_hand import child, run_next
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_only_the_missing_tasks_of_the_chosen_queue_come_back(command_line, small_cluster):
     def run(*arguments):
         done = command_line.run(*arguments, "--url", small_cluster[0])
@@ -58,7 +59,6 @@ def test_a_compressed_backup_is_not_called_damaged(command_line, tmp_path):
     assert done.stderr == "quorate: the backup is compressed; unpack it with gunzip first\n"
 
 
-@pytest.mark.slow
 def test_steps_run_again_only_on_request(command_line, small_cluster, quorate_cluster):
     type_ = new_id()
     with BlockingClient(small_cluster[0]) as client:
@@ -86,7 +86,6 @@ def test_steps_run_again_only_on_request(command_line, small_cluster, quorate_cl
         assert [step["result"] for step in client.steps(begun)] == [b"yes"]
 
 
-@pytest.mark.slow
 def test_the_intact_tasks_of_a_backup_come_back(command_line, small_cluster, quorate_cluster):
     queue, path = new_id(), command_line.directory / "b"
     with BlockingClient(small_cluster[0]) as client:
@@ -119,7 +118,6 @@ def test_debounced_tasks_are_reported_and_come_back_only_on_request(command_line
         assert client.task(lost)["status"] == "pending"
 
 
-@pytest.mark.slow
 def test_a_derived_task_keeps_its_tenant_without_its_origin(
     command_line, small_cluster, quorate_cluster
 ):

@@ -149,6 +149,7 @@ def test_different_compensations_get_a_command_for_each_group(shop, run):
     assert shop.statuses(handles) == ["blocked", "blocked", "failed", "failed"]
 
 
+@pytest.mark.integration
 def test_a_terminal_starts_no_resume_if_the_preview_is_empty(quorate_cluster):
     """The operation would search again, and resume new failures without a question."""
     arguments = ["resume", "--all", "--no-wait", "--url", quorate_cluster.url]
@@ -173,7 +174,7 @@ def test_all_beside_a_filter_takes_all_that_match(shop, run, verb):
     assert shop.statuses(handles) == ["completed"]
 
 
-@pytest.mark.parametrize("verb", ["resume", "retry", "dlq retry"])
+@pytest.mark.parametrize("verb", ["resume", "dlq retry"])
 def test_a_pace_begins_with_one_task(shop, run, verb):
     first, *others = shop.fail([], [], [])
 

@@ -18,6 +18,8 @@ from quorate.node.local.cluster import LocalCluster
 from quorate.testing.cluster import MemoryCluster
 from tests.conftest import CommandLine
 
+pytestmark = pytest.mark.slow
+
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 # This command asks the test to restart a node and waits for it, like `systemctl restart`.

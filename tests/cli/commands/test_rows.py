@@ -20,6 +20,8 @@ from tests.cli.commands import invoicing
 from tests.conversion.generated_types import Colour, Level
 from tests.encryption.judge import KEY, VARIABLE
 
+pytestmark = pytest.mark.slow
+
 DAY = date(2030, 1, 31)
 AFTERNOON = datetime(2030, 1, 31, 13, 5, tzinfo=UTC)
 
@@ -145,7 +147,6 @@ def test_mistakes_are_listed_with_their_lines(text, message):
         data_in("whole", text)
 
 
-@pytest.mark.slow
 def test_the_command_checks_all_rows_before_it_submits_one(command_line):
     (command_line.directory / "shop.py").write_text(f"from {invoicing.__name__} import *")
     table = "Zip Code;Total;Due;Dry run;Count\n007;1,5;31.01.2030;FALSCH;1\n1;2;1.2.2030;;1.000\n"
@@ -188,7 +189,6 @@ def test_columns_reach_a_first_parameter_without_a_type_and_further_keywords(fun
     assert handler.call(Context(), handler.bind(data, "*")) == ("a", "b")
 
 
-@pytest.mark.slow
 def test_the_command_does_not_warn_of_a_clear_value_that_it_encrypts(command_line):
     source = "from quorate import Encrypted, task\n@task\ndef pay(iban: Encrypted[str]): ..."
     (command_line.directory / "shop.py").write_text(source)

@@ -17,6 +17,8 @@ from quorate.cli.checking.exports import read_export
 from quorate.client.credentials import Credentials
 from quorate.node.backup_storage.age import read_identities
 
+pytestmark = pytest.mark.slow
+
 FORMS = {
     "notepad": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
     "powershell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
@@ -48,7 +50,6 @@ def test_a_private_key_for_backups(tmp_path, form):
     assert len(read_identities(tmp_path / "key")) == 1
 
 
-@pytest.mark.slow
 def test_data_on_standard_input(command_line, small_cluster):
     command = command_line.command("submit", "echo", "-", "--wait", "--url", small_cluster[0])
 
@@ -59,7 +60,7 @@ def test_data_on_standard_input(command_line, small_cluster):
     assert json.loads(done.stdout) == "Zoë"
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_plan_of_a_simulation(command_line, tmp_path):
     plan = json.dumps(NO_FAULT.plan.as_json())
     (tmp_path / "plan").write_bytes(FORMS["powershell"](plan))

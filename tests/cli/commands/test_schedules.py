@@ -12,6 +12,8 @@ from quorate import BlockingClient, Submission
 from quorate.testing.cluster import MemoryCluster
 from tests.conftest import CommandLine
 
+pytestmark = pytest.mark.slow
+
 Schedules = Callable[..., subprocess.CompletedProcess[str]]
 
 
@@ -21,7 +23,6 @@ def schedules(command_line: CommandLine, quorate_cluster: MemoryCluster) -> Sche
     return partial(command_line.run, "schedules", QUORATE_URL=quorate_cluster.url)
 
 
-@pytest.mark.slow
 def test_schedules_are_shown_and_changed(
     schedules: Schedules, quorate_cluster: MemoryCluster
 ) -> None:

@@ -6,8 +6,9 @@ import pytest
 
 from quorate import BlockingClient
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_the_version_that_fails_is_named(quorate_cluster, command_line):
     def run(*arguments):
         return command_line.run(*arguments, "--url", quorate_cluster.url).stdout

@@ -6,13 +6,14 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def run(quorate_cluster, command_line):
     return lambda *arguments: command_line.run("store", *arguments, "--url", quorate_cluster.url)
 
 
-@pytest.mark.slow
 def test_a_script_takes_a_lock_and_releases_it(run):
     take = ("put", "locks", "007", '"ann"', "--if-version", "0", "--ttl", "600")
     version = run(*take).stdout.strip()

@@ -6,6 +6,8 @@ import pytest
 
 from tests.cli.commands.test_queues import Quorate, lines, queue, quorate  # noqa: F401 - Fixtures.
 
+pytestmark = pytest.mark.slow
+
 
 def test_tasks_are_found_counted_and_changed_by_filters(
     quorate: Quorate,  # noqa: F811 - The fixture.
@@ -36,7 +38,6 @@ def test_tasks_are_found_counted_and_changed_by_filters(
     assert quorate.told("errors", "--queue", queue) == []
 
 
-@pytest.mark.slow
 def test_a_question_that_nobody_can_answer_names_the_option(
     quorate: Quorate,  # noqa: F811 - The fixture.
     queue: str,  # noqa: F811 - The fixture.
@@ -65,7 +66,6 @@ def test_a_task_can_be_submitted_for_a_time(
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -10,6 +10,8 @@ from quorate.cli.commands.task_flags import chosen_options
 from quorate.cli.commands.workflows import send_message
 from quorate.client.submissions import SubmitOptions
 
+pytestmark = pytest.mark.slow
+
 OPTIONS = SubmitOptions.__annotations__.keys() - {"forward_output"}  # That is only for children.
 
 

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from quorate import BlockingClient
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.context import Context
 from quorate.worker.tasks import task
 from tests.conftest import CommandLine
+
+pytestmark = pytest.mark.slow
 
 
 class CardDeclined(Exception):

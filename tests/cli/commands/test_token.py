@@ -5,6 +5,8 @@ from click.testing import CliRunner
 
 from quorate.cli.commands.token import new
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("roles", "is_advised"),

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import click
+import fastapi
 import pytest
 
 from quorate import BlockingClient, task
@@ -18,7 +19,10 @@ from quorate.gateway.access.tokens import digest_of, format_token, new_token, to
 from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.node.backup_storage import places
 from quorate.testing.cluster import MemoryCluster
+from tests.conditions import only_if
 from tests.worker.loading.programs import write_program
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 HANDLER = "\n@schedule('@yearly')\n@task('work', queue='late')\ndef work(): return 1\n"
@@ -39,7 +43,6 @@ def schedules(cluster):
         return [each["name"] for each in client.schedules()]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("choice", "command"),
     [
@@ -60,7 +63,6 @@ def test_a_command_uses_the_cluster_that_its_module_chooses(
     assert command == "apply" or f"serving {other.url}" in done.stderr
 
 
-@pytest.mark.slow
 def test_a_flag_wins_and_what_cannot_be_obeyed_is_named(
     quorate_cluster, other, command_line, tmp_path
 ):
@@ -150,14 +152,13 @@ def test_quotes_and_a_folder_named_like_the_home_are_refused(read_path, tmp_path
 
 
 def test_a_dependency_of_fastapi_is_refused():
-    fastapi = pytest.importorskip("fastapi")
 
     with pytest.raises(TypeError, match=r"does not resolve db=Depends.*@resource"):
         task("work")(lambda db=fastapi.Depends(dict): db)  # noqa: B008
 
 
 @pytest.mark.integration
-@pytest.mark.skipif(sys.version_info < (3, 15), reason="lazy imports need Python 3.15")
+@only_if(sys.version_info >= (3, 15))  # It has lazy imports.
 def test_a_lazily_imported_resource_is_opened(quorate_cluster, command_line, tmp_path):
     tasks = (
         "lazy from database import pool\nlazy import this\nimport sys\n@task('work')\n"

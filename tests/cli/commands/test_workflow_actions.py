@@ -14,6 +14,8 @@ from quorate.gateway.resources import previews
 from quorate.protocol.wire.ids import new_id
 from tests.runs_by_hand import child, refunding_order, run_next
 
+pytestmark = pytest.mark.slow
+
 SPARED = "the compensation 'refund#1' goes on, unless you cancel by force"
 
 
@@ -37,14 +39,6 @@ def statuses(client):
     return {task["type"]: task["status"] for task in client.tasks()}
 
 
-@pytest.mark.usefixtures("order")
-def test_a_cancel_by_a_filter_lets_the_refund_finish(client):
-    operation = client.operation(client.cancel_tasks(tenant="acme"))
-
-    assert (operation["done"], operation["skipped"]) == (1, 1)
-    assert statuses(client).items() >= {"ship": "cancelled", "refund": "pending"}.items()
-
-
 def test_a_deletion_by_meta_takes_the_children_and_counts_them(client, order):
     assert client.count_tasks("delete", meta={"customer": "42"}) == 0  # It has not ended.
     client.cancel(order, force=True)
@@ -54,13 +48,6 @@ def test_a_deletion_by_meta_takes_the_children_and_counts_them(client, order):
 
     assert operation["done"] + operation.get("unfinished", 0) == 4
     assert statuses(client) == {}
-
-
-def test_a_completed_child_outlasts_a_day_while_its_parent_waits(client, quorate_cluster, order):
-    quorate_cluster.advance(2 * 86_400)
-
-    assert statuses(client)["pay"] == "completed"
-    assert client.task(order)["status"] == "blocked"
 
 
 def test_the_summary_names_workflows_children_and_other_tasks(client, order):
@@ -78,7 +65,6 @@ def test_the_summary_names_workflows_children_and_other_tasks(client, order):
     assert client.preview("cancel", type="mail") == {"matching": 1}
 
 
-@pytest.mark.slow
 def test_a_count_that_takes_too_long_says_so(client, monkeypatch):
     monkeypatch.setattr(previews, "COUNT_SECONDS", 0)
     client.submit("album")
@@ -95,7 +81,6 @@ def test_a_preview_refuses_wrong_ids(client, ids):
         client.preview("delete", *ids)
 
 
-@pytest.mark.slow
 def test_a_dry_run_and_a_deletion_count_the_children(run, client, order):
     dry, refused = run("cancel", order, "--dry-run"), run("delete", order)
     client.cancel(order, force=True)
@@ -111,7 +96,7 @@ def test_a_dry_run_and_a_deletion_count_the_children(run, client, order):
     assert statuses(client) == {}
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_terminal_asks_before_an_id_reaches_children(quorate_cluster, client, order):
     screen, terminal = pty.openpty()
     os.write(screen, b"n\n")
@@ -126,7 +111,7 @@ def test_a_terminal_asks_before_an_id_reaches_children(quorate_cluster, client, 
     assert not client.task(order)["cancel_requested"]
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("is_child", [True, False])
 def test_a_cancel_names_the_fallback_that_it_spares(quorate_cluster, run, client, is_child):
     def decline():

@@ -17,6 +17,8 @@ from quorate.cli.commands.events import event_line
 from quorate.protocol.wire.ids import new_id
 from tests.runs_by_hand import child, limited_agent, run_next
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def client(quorate_cluster):
@@ -47,7 +49,6 @@ def cells(done):
     return [re.split(r"(?<=\S)  +", line) for line in done.stdout.splitlines()[1:]]
 
 
-@pytest.mark.slow
 def test_steps_are_listed_with_what_the_task_waits_for(run, ids):
     done = run("task", ids.order, "--steps")
 
@@ -61,14 +62,12 @@ def test_steps_are_listed_with_what_the_task_waits_for(run, ids):
     assert "waits for the signal 'ok'" in run("task", ids.order, "--wait-timeout", "0").stderr
 
 
-@pytest.mark.slow
 def test_a_step_says_for_which_limit_it_waits(run, client):
     done = run("task", limited_agent(client), "--steps")
 
     assert re.search(r"ask#2 .* waits for the limit model until \d{4}-", done.stdout)
 
 
-@pytest.mark.slow
 def test_the_tree_has_dependencies_and_descendants_even_if_they_are_gone(run, ids):
     run("delete", "--parent", ids.order, "--status", "failed", "--yes")
 
@@ -81,7 +80,6 @@ def test_the_tree_has_dependencies_and_descendants_even_if_they_are_gone(run, id
     ]
 
 
-@pytest.mark.slow
 def test_a_message_starts_its_task_and_is_stored_once(run, client):
     command = ("send", "chat", "say", '"Hi"', "--task-data", "7", "--queue", "chats", "--id", "a")
 
@@ -93,7 +91,6 @@ def test_a_message_starts_its_task_and_is_stored_once(run, client):
     assert [step["result"] for step in client.steps(task["id"])] == ["Hi"]
 
 
-@pytest.mark.slow
 def test_a_waiting_task_is_found_and_gets_a_repeated_signal_once(run, client, ids):
     found = json.loads(run("tasks", "--signal", "ok", "--json").stdout)["id"]
 
@@ -104,7 +101,6 @@ def test_a_waiting_task_is_found_and_gets_a_repeated_signal_once(run, client, id
     assert client.steps(ids.order)[-1]["result"] == {"by": "Ann"}
 
 
-@pytest.mark.slow
 def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
     asked = run("cancel", ids.order)
     forced = run("cancel", ids.order, "--force")
@@ -116,7 +112,6 @@ def test_a_task_is_cancelled_by_force_and_retried_from_a_step(run, client, ids):
     assert [step["task_id"] for step in client.steps(ids.order)] == [ids.quote]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "told"),
     [
@@ -135,7 +130,7 @@ def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, to
     assert re.findall(r"(\w+) signals: +signal:ok#1", retried.stderr) == [told]
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_terminal_asks_before_a_retry_overrides_a_cancel(quorate_cluster, client, ids):
     client.signal(ids.order, "ok")
     client.cancel(ids.order, force=True)
@@ -154,7 +149,6 @@ def test_a_terminal_asks_before_a_retry_overrides_a_cancel(quorate_cluster, clie
     assert client.task(ids.order)["status"] == "cancelled"
 
 
-@pytest.mark.slow
 def test_a_failed_child_is_no_dead_letter(run, ids):
     refused = run("dlq", "retry", ids.pay)
 
@@ -176,7 +170,6 @@ def test_the_monitor_names_the_task_that_gets_steps(client, ids):
     assert any(re.search(f"add_steps task_id={ids.ship} .*label#1", line) for line in lines)
 
 
-@pytest.mark.slow
 def test_a_task_is_submitted_with_a_dependency_and_a_notification(run, client):
     first = client.submit("quote").id
     flags = ("--depends-on", first, "--on-dependency", "run", "--notify", "alert=failed,expired")
@@ -208,7 +201,6 @@ def test_wrong_usage_is_explained(run, arguments, message):
     assert (done.returncode, message in done.stderr) == (2, True)
 
 
-@pytest.mark.slow
 def test_blocked_workflows_are_woken_by_id_and_by_filters(run, client, ids):
     assert run("wake", "--all", "--dry-run").stdout == "2 tasks would be woken\n"
     assert run("wake", ids.ship).stdout == f"{ids.ship}  pending\n"
@@ -219,7 +211,6 @@ def test_blocked_workflows_are_woken_by_id_and_by_filters(run, client, ids):
     assert client.task(ids.order)["status"] == "pending"
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("ids")
 def test_blocked_workflows_are_counted_by_type_and_step(run):
     assert sorted(row[:4] for row in cells(run("workflows"))) == [

@@ -7,6 +7,8 @@ from quorate.cli.doctor.findings import Level
 from quorate.cli.doctor.survey import Node, Survey
 from quorate.protocol import types
 
+pytestmark = pytest.mark.slow
+
 NONE = dict.fromkeys(types.Protection.__annotations__, False)
 VIEW = dict.fromkeys(types.Cluster.__annotations__) | {"old_nodes": []}
 MEMBER = dict.fromkeys(types.Member.__annotations__) | {"waits_for": []}

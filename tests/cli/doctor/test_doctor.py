@@ -26,6 +26,8 @@ from tests.ports import HOST, next_port
 from tests.served_nodes import ServedNodes, certificate
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["plant"]
 
 SECRET = b"MARKED-secret-of-the-cluster"
@@ -61,7 +63,6 @@ def https_of(files):
     return tls.ServerTls(tls.TlsFiles(Path(files.certificate), Path(files.key)))
 
 
-@pytest.mark.slow
 async def test_a_protected_cluster_with_backups_has_no_findings(doctor, command_line, tmp_path):
     token, tokens = with_token(tmp_path, role="monitor")
     https, authority = certificate(tmp_path, HOST, days=90), trustme.CA()
@@ -150,7 +151,6 @@ async def test_without_any_node_there_is_still_a_bundle(doctor, tmp_path):
     assert json.loads((tmp_path / "bundle.json").read_text())["nodes"] == []
 
 
-@pytest.mark.slow
 async def test_the_certificates_in_use_count_and_not_the_files(doctor, tmp_path):
     https, raft = certificate(tmp_path, HOST, days=3.5), certificate(tmp_path, "node1", days=-2.5)
     server = https_of(https)
@@ -169,7 +169,6 @@ async def test_the_certificates_in_use_count_and_not_the_files(doctor, tmp_path)
     assert said(after["certificates"]) == [expired]
 
 
-@pytest.mark.slow
 async def test_the_certificate_of_a_gateway_is_checked_too(doctor, tmp_path):
     https = certificate(tmp_path, HOST, days=3.5)
     async with ServedNodes(tmp_path, 1) as nodes:
@@ -185,7 +184,6 @@ async def test_the_certificate_of_a_gateway_is_checked_too(doctor, tmp_path):
     ]
 
 
-@pytest.mark.slow
 async def test_a_bundle_has_neither_data_nor_secrets(doctor, tmp_path):
     token, tokens = with_token(tmp_path, "MARKED-name")
     texts = ("type", "queue", "data", "key", "tenant", "idempotency_key")

@@ -16,6 +16,8 @@ from quorate.testing.cluster import MemoryCluster
 from tests.served_nodes import ServedNodes
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 async def findings(url, *checks):
     found = examine(await survey([url], timeout_seconds=30, with_log=False))
@@ -104,7 +106,6 @@ async def test_work_has_the_level_of_its_problem_but_counts_less_for_the_exit_st
     assert [(e.level, e.exit_level) for e in found if e.check == "tasks"] == [(level, exit_level)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "attempts", "printed"),
     [("mail", 2, "3 tasks"), ("mail", 1, "no address"), ("order", 1, "no address")],
@@ -137,7 +138,6 @@ def test_the_advised_commands_find_the_failing_tasks(
     assert (done.returncode, printed in done.stdout + done.stderr) == (0, True)
 
 
-@pytest.mark.slow
 async def test_a_notice_outlasts_a_restart_and_its_leader(tmp_path):
     async with ServedNodes(tmp_path, 3) as nodes:
         await nodes.start_all()

@@ -17,13 +17,15 @@ from quorate.worker.context import Context
 from quorate.worker.tasks import task
 from tests.conftest import CommandLine
 
+pytestmark = pytest.mark.slow
+
 
 @task("echo")
 def echo(_context: Context, text: str) -> str:
     return text
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_story_counts_the_tasks_that_outlived_the_leader(command_line: CommandLine) -> None:
     done = command_line.run("up", "--demo", "--exit", "--workers", "1", "--json")
     events: list[dict[str, Any]] = [json.loads(line) for line in done.stdout.splitlines()]

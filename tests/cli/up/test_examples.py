@@ -18,6 +18,8 @@ from quorate.cli.up.application_process import report_on
 from quorate.cli.up.demo import curl_commands
 from quorate.cli.up.examples import example_task
 
+pytestmark = pytest.mark.slow
+
 
 class Colour(Enum):
     RED = "red"

@@ -13,6 +13,8 @@ from rich.console import Console
 
 from quorate.cli.up.narration import HumanNarrator, JsonNarrator, Narrator, is_routine
 
+pytestmark = pytest.mark.slow
+
 LINE = r"2026-01-31T12:00:00.123Z INFO worker1 node.runs task 7 failed in attempt 1"
 TRACE = (
     r"\nTraceback (most recent call last):\n  File \"x.py\", line 1, in fail\nRuntimeError: no luck"
