@@ -129,7 +129,6 @@ def test_a_session_ends_at_its_age(server):
         until(lambda: ledger.run("plain")["session"] != first)
 
 
-@pytest.mark.slow
 def test_a_worker_keeps_one_session_for_each_slot(server):
     with working(server.settings | KEPT, slots=3) as ledger:
         sessions = set().union(*(ledger.together(3) for _ in range(10)))

@@ -144,6 +144,7 @@ def test_a_released_client_gives_what_the_scenarios_expect(released, client, tmp
     compare_clients(released, client, tmp_path, ["added limits", "steps"])
 
 
+@pytest.mark.integration
 def test_a_released_worker_passes_generated_values_on(released, client, values):
     queue = str(uuid4())
     with released.running("node_worker", queues=[queue], slots=16):
@@ -166,6 +167,7 @@ def test_released_programs_and_generated_files_work_with_this_package(
     test_a_released_worker_passes_generated_values_on(runtime, client, values)
 
 
+@pytest.mark.integration
 def test_a_released_package_and_this_one_run_the_tasks_of_each_other(released, project, urls):
     for submitting, working in permutations([released, Runtime(project, "node", urls)]):
         queue = str(uuid4())

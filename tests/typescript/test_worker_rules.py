@@ -23,9 +23,6 @@ in_both = pytest.mark.parametrize("language", LANGUAGES)
 over_each_transport = pytest.mark.parametrize("language", [*LANGUAGES, "node"])
 # The runtimes differ in their threads, their signals and their connections.
 everywhere = pytest.mark.parametrize("language", [*LANGUAGES, "node", "bun", "deno"])
-also_in_gate = pytest.mark.parametrize(
-    "language", ["python", "node", pytest.param("node-websocket", marks=pytest.mark.slow)]
-)
 in_typescript = pytest.mark.parametrize("language", ["node", "node24"])
 
 
@@ -220,7 +217,7 @@ def test_a_task_that_was_cancelled_late_in_a_block_does_not_start(start, submit,
     assert not gate.with_suffix(".ended").exists()
 
 
-@also_in_gate
+@over_each_transport
 def test_a_handler_that_leaves_its_loop_after_a_cancel_does_not_complete(start, exporting, submit):
     start()
     handle = exporting(listens=True)

@@ -353,6 +353,7 @@ def test_a_schedule_that_apply_renames_only_needs_apply(shop):
     assert (ours.returncode, foreign.returncode, "renamed" in applied.stdout) == (0, 1, True)
 
 
+@pytest.mark.integration
 def test_a_terminal_gets_a_progress_bar(shop, command_line):
     shop.order(RESERVED, CHARGED, SLEEPING)
     (command_line.directory / "shop.py").write_text(SOURCE)
