@@ -9,6 +9,8 @@ import pytest
 
 from tests.upgrade.released import REPOSITORY
 
+pytestmark = pytest.mark.slow
+
 CHART = "deploy/helm/quorate/Chart.yaml"
 RECORDED = "tests/fixtures/released-99.0.0"
 

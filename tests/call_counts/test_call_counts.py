@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = "tests.call_counts.counting"
 RECORDED = Path(__file__).with_name("recorded.txt")
 RISE_MAX = 0.03  # Smaller rises are recorded only at a release, so they add up until then.
@@ -44,7 +46,7 @@ def complaints(recorded, counted):
             yield f"  {changes[name]:+} {name}"
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_calls_for_a_write_and_for_a_task_stay_near_the_recorded_ones():
     # A new process has no hooks or settings that other tests have left.
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("QUORATE_", "OTEL_"))}

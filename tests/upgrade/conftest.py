@@ -25,20 +25,9 @@ async def install(local: LocalCluster, command: tuple[str, ...], *nodes: str) ->
         await local.start_node(node)
 
 
-def releases(*versions: str) -> list[object]:
-    """A case for each of the *versions*, for a test that runs their code.
-
-    The gate runs only the code of the last release. The other cases belong to `integration`.
-    """
-    return [
-        pytest.param(each, marks=() if each == LAST else pytest.mark.integration)
-        for each in dict.fromkeys(versions)
-    ]
-
-
 def with_releases(*versions: str) -> pytest.MarkDecorator:
-    """Run a test with these `releases`. Older ones may only write data for today's code."""
-    return pytest.mark.parametrize("release", releases(*versions), indirect=True)
+    """Run a test with these releases. Older ones may only write data for today's code."""
+    return pytest.mark.parametrize("release", versions, indirect=True)
 
 
 @pytest.fixture(scope="session", params=[LAST])

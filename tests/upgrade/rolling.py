@@ -22,7 +22,6 @@ from quorate.runtime.child_process import QUORATE, Child
 from tests.upgrade import load_client, released
 
 BACK_SECONDS = 60.0
-SETTLED_TASKS = 20  # This many more tasks must be acknowledged before the next node is replaced.
 WORKERS = ("worker1", "worker2")
 
 Program = tuple[str, ...]
@@ -50,6 +49,7 @@ class Rolling:
     rows: list[Row] = field(default_factory=list)  # The calls of all clients, with their results.
     phases: list[Phase] = field(default_factory=list)
     complaints: list[str] = field(default_factory=list)  # All other output of the clients.
+    settled_tasks: int = 20  # This many more are acknowledged before the next node is replaced.
     _offset: float = 0.0  # The lab's time minus the host's monotonic time.
 
     @asynccontextmanager
@@ -104,13 +104,13 @@ class Rolling:
         await self.target.revive(node)
         await self._back(node)
 
-    async def work(self, tasks: int = SETTLED_TASKS) -> None:
-        """Wait until this many more tasks of the clients are acknowledged.
+    async def work(self) -> None:
+        """Wait until `settled_tasks` more tasks of the clients are acknowledged.
 
         Raises:
             Stopped: a node ended meanwhile.
         """
-        wanted = self._acknowledged + tasks
+        wanted = self._acknowledged + self.settled_tasks
         async with asyncio.timeout(BACK_SECONDS):
             while self._acknowledged < wanted:
                 await self.lab.observer.next_poll()

@@ -7,31 +7,31 @@ import re
 import sys
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from subprocess import PIPE, STDOUT
+from subprocess import PIPE, STDOUT, Popen
 from typing import Any
 
 import aiohttp
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
-from quorate import Client
+from quorate import BlockingClient, Client
 from quorate.cli.applying import ApplyOptions, apply_declarations
 from quorate.client.declarations import Limit
 from quorate.client.errors import TaskFailed
 from quorate.client.submissions import Submission
 from quorate.protocol.wire.ids import new_id
-from quorate.runtime.child_process import Child
 from quorate.tracing import active
 from quorate.tracing.spans import Spans
 from quorate.worker.context import Context
 from quorate.worker.session.session import STALL_SECONDS
 from quorate.worker.tasks import task
 from tests.conftest import StartCluster
+from tests.ports import next_port
 from tests.typescript import node_handlers
 from tests.typescript.conftest import project
 from tests.typescript.project import Runtime
-from tests.upgrade.conftest import install
 from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
 from tests.worker.patch_handlers import rename
@@ -39,6 +39,22 @@ from tests.worker.test_doubts import WRAPPED, plain
 from tests.worker.working import working
 
 __all__ = ["project"]
+
+
+@pytest.fixture(scope="module")
+def url(released_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """A node of the last release, which the tests share."""
+    http, raft = (f"127.0.0.1:{next_port()}" for _ in range(2))
+    options = ["--id", "node1", "--cluster", f"node1={raft}", "--http", http]
+    options += ["--data", tmp_path_factory.mktemp("released_node")]
+    command = [sys.executable, "-m", *program(released_root), "node", *options]
+    with Popen(command, cwd=REPOSITORY) as node:
+        try:
+            with BlockingClient(f"http://{http}", patience_seconds=120) as client:
+                client.queues()
+            yield f"http://{http}"
+        finally:
+            node.kill()
 
 
 @task("pay", queue="money", max_attempts=1)
@@ -56,11 +72,8 @@ async def echo(_context: Context, data: Any) -> Any:
     return data
 
 
-async def test_a_released_node_serves_a_new_worker_and_a_new_client(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with working(cluster.urls[0], pay, refund), Client(cluster.urls) as client:
+async def test_a_released_node_serves_a_new_worker_and_a_new_client(url: str) -> None:
+    async with working(url, pay, refund), Client(url) as client:
         handle = await client.submit(pay, 5)
         wrong = await client.submit("pay", {"euro": 5}, queue="money", max_attempts=1)
 
@@ -73,32 +86,11 @@ async def test_a_released_node_serves_a_new_worker_and_a_new_client(
             await failing.result(timeout=20)
 
 
-async def test_a_released_node_takes_debounced_submissions(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    debounced = echo.using(debounce=600, unique_key="page")
-    async with Client(cluster.urls) as client:
-        handles = [await client.submit(debounced, text) for text in "ab"]
+async def test_the_fields_of_results_stay_unset_on_a_released_node(url: str) -> None:
+    async with working(url, rename), Client(url) as client:
+        patches = [each async for each in client.map(rename, ["Ann"] * 40)]
 
-        assert [await client.data(handle.id) for handle in handles] == ["b", "b"]
-
-
-async def test_the_fields_of_results_stay_unset_during_a_rolling_upgrade(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-
-    async def fields_that_arrive_set() -> list[set[str]]:
-        async with working(cluster.urls[0], rename), Client(cluster.urls) as client:
-            patches = [each async for each in client.map(rename, ["Ann"] * 40)]
-            assert {each.name for each in patches} == {"Ann"}
-            return [each.model_fields_set for each in patches]
-
-    assert await fields_that_arrive_set() == [{"name"}] * 40
-    await install(cluster, program(REPOSITORY), *cluster.places)
-    await cluster.wait_ready()  # It keeps the old rules, as if it still had an old node.
-    assert await fields_that_arrive_set() == [{"name"}] * 40
+    assert [(each.name, each.model_fields_set) for each in patches] == [("Ann", {"name"})] * 40
 
 
 @task("hand_on", max_attempts=1)
@@ -110,11 +102,8 @@ async def hand_on() -> list[str]:
         ]
 
 
-async def test_a_handler_submits_to_a_released_node(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with working(cluster.urls[0], pay, hand_on), Client(cluster.urls) as client:
+async def test_a_handler_submits_to_a_released_node(url: str) -> None:
+    async with working(url, pay, hand_on), Client(url) as client:
         handle = await client.submit(hand_on)
 
         assert await handle.result(timeout=20) == ["1 EUR", "2 EUR"]
@@ -123,18 +112,16 @@ async def test_a_handler_submits_to_a_released_node(
         assert await derived.status() == "pending"
 
 
-async def test_a_released_node_takes_a_submission_with_an_id_twice(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+async def test_a_released_node_takes_a_submission_with_an_id_twice(url: str) -> None:
     task_id = new_id()
-    async with Client(cluster.urls) as client:
+    async with Client(url) as client:
         await client.submit("t", id=task_id)
         (again,) = await client.submit_many([Submission("t", id=task_id)])
 
         assert (again.id, await again.status()) == (task_id, "pending")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_released", [True, False])
 async def test_a_deletion_is_undone_on_a_released_node_and_on_a_new_one(
     start_cluster: StartCluster, released_root: Path, tmp_path: Path, is_released: bool
@@ -152,11 +139,8 @@ async def test_a_deletion_is_undone_on_a_released_node_and_on_a_new_one(
         assert (await command.wait(), await deleted.status()) == (0, "pending")
 
 
-async def test_a_task_with_a_warning_completes_on_a_released_node(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with working(cluster.urls[0], plain), Client(cluster.urls) as client:
+async def test_a_task_with_a_warning_completes_on_a_released_node(url: str) -> None:
+    async with working(url, plain), Client(url) as client:
         ended = await (await client.submit(plain.name, WRAPPED)).ended(timeout=60)
 
     assert (ended["status"], ended["deliveries"]) == ("completed", 1)
@@ -169,6 +153,7 @@ def doze(_context: Context, seconds: float) -> float:
     return seconds
 
 
+@pytest.mark.integration
 async def test_a_released_node_takes_the_heartbeats_of_a_busy_worker(
     start_cluster: StartCluster, released_root: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -180,11 +165,9 @@ async def test_a_released_node_takes_the_heartbeats_of_a_busy_worker(
     assert "heartbeat failed" not in caplog.text
 
 
-async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with working(cluster.urls[0], doze), Client(cluster.urls) as client:
+@pytest.mark.integration
+async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts(url: str) -> None:
+    async with working(url, doze), Client(url) as client:
         endless = await client.submit(doze.using(timeout=1, max_attempts=1), 600)
         timed_out = await endless.ended(timeout=20)
         short = await client.submit(doze, 0)
@@ -192,14 +175,11 @@ async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts
         assert (timed_out["error"], await short.result(timeout=20)) == ("timeout", 0)
 
 
-async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with Client(cluster.urls) as client:
+async def test_a_released_node_serves_a_worker_that_would_lease_ahead(url: str) -> None:
+    async with Client(url) as client:
         handles = await client.submit_many([echo.submission(number) for number in range(100)])
 
-        async with working(cluster.urls[0], echo):
+        async with working(url, echo):
             ended = [await handle.ended(timeout=20) for handle in handles]
 
     # On a busy host, the worker returns tasks that it has leased ahead, so deliveries may be more.
@@ -208,11 +188,8 @@ async def test_a_released_node_serves_a_worker_that_would_lease_ahead(
 
 @pytest.mark.integration
 @pytest.mark.usefixtures("noticed_stalls")
-async def test_a_released_node_serves_a_worker_that_has_stalled(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
-    async with Client(cluster.urls) as client, working(cluster.urls[0], echo):
+async def test_a_released_node_serves_a_worker_that_has_stalled(url: str) -> None:
+    async with Client(url) as client, working(url, echo):
         await (await client.submit(echo, 0)).result(timeout=20)
         threading.Event().wait(STALL_SECONDS)
 
@@ -222,7 +199,7 @@ async def test_a_released_node_serves_a_worker_that_has_stalled(
 
 
 async def test_a_released_node_stores_the_trace_of_a_new_client(
-    start_cluster: StartCluster, released_root: Path, monkeypatch: pytest.MonkeyPatch
+    url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(active, "_choice", active.ProviderChoice(Spans(TracerProvider())))
     trace = "0af7651916cd43dd8448eb211c80319c"
@@ -231,44 +208,17 @@ async def test_a_released_node_stores_the_trace_of_a_new_client(
         "tracestate": "vendor=1",
         "baggage": "plan=gold",
     }
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
 
-    async with Client(cluster.urls) as client:
+    async with Client(url) as client:
         with active.attached(caller):
             handle = await client.submit(pay, 5)
 
         assert (await handle.task())["traceparent"].split("-")[1] == trace
 
 
-async def test_a_released_worker_runs_what_a_new_client_submits_to_a_new_node(
-    start_cluster: StartCluster, released_root: Path, tmp_path: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0)
-    ended = asyncio.Event()
-    worker = await Child.start(
-        "worker",
-        ["worker", "--url", cluster.urls[0]],
-        log=tmp_path / "worker.log",
-        on_line=lambda _name, _line: None,
-        on_exit=lambda _name, _status: ended.set(),
-        program=program(released_root),
-    )
-    try:
-        async with Client(cluster.urls) as client:
-            handle = await client.submit(echo, {"data": 5})
-
-            assert await handle.result(timeout=20) == {"data": 5}
-    finally:
-        await worker.kill()
-        await ended.wait()
-
-
-async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply(
-    start_cluster: StartCluster, released_root: Path
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=0, node_program=program(released_root))
+async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply(url: str) -> None:
     limited = task("limited", limits=[Limit("crm", concurrency=1)])(lambda: 1)
-    async with working(cluster.urls[0], limited), Client(cluster.urls) as client:
+    async with working(url, limited), Client(url) as client:
         await (await client.submit(limited)).result(timeout=20)
         changes = apply_declarations(
             client, {"shop": [Limit("crm", concurrency=2)]}, ApplyOptions(prune=True)

@@ -6,14 +6,14 @@ import pytest
 from celery import Celery
 from kombu.exceptions import ContentDisallowed
 
-from quorate import Client, GiveUp
+from quorate import Client, Context, GiveUp, StepFailed, task
 from quorate.base import errors
 from quorate.base.backups import snapshot_frames
 from quorate.exception_names import current_name, released_name
 from quorate.runtime.child_process import QUORATE
 from tests.upgrade import own_exceptions
 from tests.upgrade.conftest import install, with_releases
-from tests.upgrade.released import LAST, output_of, program
+from tests.upgrade.released import output_of, program
 
 STORED = [
     "quorate.node.worker.context.GiveUp",
@@ -22,7 +22,20 @@ STORED = [
 ]
 
 
-@with_releases("0.6.0", LAST)
+def test_a_worker_stores_our_exceptions_under_their_released_names(quorate_cluster):
+    @task("giving_up")
+    def giving_up(context: Context):
+        with pytest.raises(StepFailed) as failed:
+            context.step("work", own_exceptions.give_up).result()
+        return failed.value.exception_type
+
+    quorate_cluster.serve(giving_up)
+
+    assert giving_up.submit().result(timeout=60) == STORED[0]
+
+
+@pytest.mark.integration
+@with_releases("0.6.0")
 async def test_a_workflow_with_failed_steps_goes_on_after_an_upgrade(start_released, released_root):
     cluster = await start_released(nodes=1, modules=(own_exceptions.__name__,))
     task_id = await output_of(program(released_root, own_exceptions.__name__), cluster.urls[0])

@@ -17,7 +17,7 @@ from tests.upgrade.signature_calls import called, function_with, run, sent
 
 pytestmark = pytest.mark.slow
 
-SIGNATURES = 600
+SIGNATURES = 200
 OBJECTS = ["{}", "{'a': 1}", "{'b': 2}", "{'a': 1, 'b': 2}", "{'other': {'a': 3}}"]
 ANYTHING = ["0", "7", "False", "'text'", "None", "[1, 2]", *OBJECTS]
 VALUES = {

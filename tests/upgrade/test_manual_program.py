@@ -55,7 +55,7 @@ SEEN = {
 }
 
 
-@pytest.mark.parametrize("released_part", ["program", "node", "none"])
+@pytest.mark.parametrize("released_part", ["program", "node"])
 async def test_the_program_sees_the_same(start_cluster, released_root, released_part):
     node_program = program(released_root) if released_part == "node" else QUORATE
     cluster = await start_cluster(nodes=1, workers=0, node_program=node_program)

@@ -3,6 +3,8 @@
 import io
 import shutil
 
+import pytest
+
 from quorate.base.values.new_task import LEFT_OUT_BITS, NewTask, TypeOptions
 from quorate.base.values.rule_versions import OLDEST_SERVED_VERSION
 from quorate.cluster import codec
@@ -23,7 +25,7 @@ from tests.cluster.state_machine.archive.test_sizes import meta_of
 from tests.upgrade.conftest import with_releases
 from tests.waiting import wait_until
 
-pytestmark = with_releases("0.3.0")
+pytestmark = [pytest.mark.integration, with_releases("0.3.0")]
 
 ROWS = 512
 OPTIONS = {"archive": (ROWS, 0, 600_000, 512, 2_048), "election_seconds": 1.5}

@@ -1,6 +1,7 @@
 """Upgrade a cluster from the last release under load, downgrade it, and upgrade it again.
 
-Finally, raise the state machine's version. All tests check the same run.
+Finally, raise the state machine's version. All tests check the same two runs: in the gate one node
+goes back, and in the long check all do.
 """
 
 from __future__ import annotations
@@ -22,6 +23,12 @@ from tests.upgrade.large_tasks import LargeTasks
 from tests.upgrade.released import RELEASES
 from tests.upgrade.rolling import TODAY, Rolling, Stopped, rolling
 
+pytestmark = pytest.mark.parametrize(
+    "way_back",
+    ["one node", pytest.param("all nodes", marks=pytest.mark.integration)],
+    scope="module",
+)
+
 Views = Mapping[str, Any]  # The response of each node to `GET /cluster`.
 
 
@@ -40,25 +47,23 @@ class Run(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def run(released_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Run:
+def run(way_back: str, released_root: Path, tmp_path_factory: pytest.TempPathFactory) -> Run:
     """Upgrade, downgrade and upgrade one cluster."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("QUORATE_COMPARE_SECONDS", "3")
-        return asyncio.run(upgrade(released_root, tmp_path_factory.mktemp("upgraded")))
+        return asyncio.run(upgrade(released_root, tmp_path_factory.mktemp("upgraded"), way_back))
 
 
-async def upgrade(released_root: Path, data: Path) -> Run:
+async def upgrade(released_root: Path, data: Path, way_back: str) -> Run:
     async with rolling(data, released_root, http_port=next_base(), raft_port=next_base()) as run:
+        run.settled_tasks = 10
         large = LargeTasks(run.target.cluster)
         async with run.clients(released_root):
             await run.work()
             await large.add("before the upgrade")
             await run.phase("upgrade", TODAY)
             await large.add("after the upgrade")
-            await run.phase("way back", run.former)
-            await large.add("after the way back")
-            refused_early = await ask_too_early(run)
-            await run.phase("second upgrade", TODAY)
+            refused_early = await WAYS_BACK[way_back](run, large)
             before = await views(run)
             assert await take_new_rules(run, run.target.nodes[0]) == ""
             await run.work()
@@ -71,12 +76,30 @@ async def upgrade(released_root: Path, data: Path) -> Run:
         return Run(run, run.lab.evidence(), before, after, refused_early, refused_late, large)
 
 
-async def ask_too_early(run: Rolling) -> str:
-    """Ask the only upgraded node to enable the new rules; return its refusal."""
+async def take_one_node_back(run: Rolling, large: LargeTasks) -> str:
+    """Downgrade a follower and upgrade it again. Return how the leader refused the new rules."""
     leader = await run.lab.observer.leader()
-    upgraded = next(node for node in run.target.nodes if node != leader)
-    await run.replace(upgraded, TODAY)
-    return await take_new_rules(run, upgraded)
+    follower = next(node for node in run.target.nodes if node != leader)
+    await run.replace(follower, run.former)
+    await large.add("after the way back")
+    refusal = await take_new_rules(run, leader)
+    await run.replace(follower, TODAY)
+    return refusal
+
+
+async def take_all_nodes_back(run: Rolling, large: LargeTasks) -> str:
+    """The same for all nodes. The refusal comes from a new follower of a released leader."""
+    await run.phase("way back", run.former)
+    await large.add("after the way back")
+    leader = await run.lab.observer.leader()
+    follower = next(node for node in run.target.nodes if node != leader)
+    await run.replace(follower, TODAY)
+    refusal = await take_new_rules(run, follower)
+    await run.phase("second upgrade", TODAY)
+    return refusal
+
+
+WAYS_BACK = {"one node": take_one_node_back, "all nodes": take_all_nodes_back}
 
 
 async def take_new_rules(run: Rolling, node: str) -> str:

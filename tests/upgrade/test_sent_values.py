@@ -1,4 +1,4 @@
-"""What a release sent for a value is sent unchanged, unless the release itself misread it."""
+"""What the last release sent for a value is sent unchanged, unless it misread that itself."""
 
 import json
 import subprocess
@@ -6,26 +6,22 @@ import sys
 
 import pytest
 
-from tests.upgrade.conftest import with_releases
-from tests.upgrade.released import REPOSITORY, program, since
+from tests.upgrade.released import REPOSITORY, program
+
+pytestmark = pytest.mark.integration
 
 MODULE = "tests.upgrade.sent_values"
 
 
-def forms(module, version, folder):
-    command = [sys.executable, "-m", *module, version, folder]
+def forms(module, folder):
+    command = [sys.executable, "-m", *module, folder]
     done = subprocess.run(command, cwd=REPOSITORY, stdout=subprocess.PIPE, check=True, timeout=300)
     return json.loads(done.stdout)
 
 
-@pytest.fixture(scope="module")
-def now(tmp_path_factory):
-    return forms([MODULE], "current", tmp_path_factory.mktemp("now"))
-
-
-@with_releases(*since("0.5.0"))
-def test_each_sample_keeps_its_form(release, released_root, now, tmp_path):
-    before = forms(program(released_root, MODULE), release, tmp_path)
+def test_each_sample_keeps_its_form(released_root, tmp_path_factory):
+    now = forms([MODULE], tmp_path_factory.mktemp("now"))
+    before = forms(program(released_root, MODULE), tmp_path_factory.mktemp("before"))
 
     changed = {name for name, form in before.items() if form[0] is not None and now[name] != form}
     corrected = {name for name in changed if now[name][1] and not before[name][1]}

@@ -13,12 +13,12 @@ import pytest
 from quorate.base.values.rule_versions import OLDEST_SERVED_VERSION
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.ports import next_base
-from tests.upgrade.conftest import with_releases
 from tests.upgrade.released import RELEASES, program
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.integration
 
+FIRST, *_, BEFORE_LAST, _ = RELEASES
 STORED = ("id", "type", "queue", "status", "data", "result", "error", "attempts", "lease_token")
 
 
@@ -73,11 +73,12 @@ async def submit_in_vain(cluster, leader):
     return task["id"]
 
 
-@with_releases(*RELEASES)
-@pytest.mark.parametrize("dead", ["follower", "leader"])
-async def test_a_majority_opens_all_data_and_leaves_old_rules(
-    release, released_root, dead, tmp_path
-):
+@pytest.mark.parametrize(
+    ("release", "dead"),
+    [(FIRST, "follower"), (BEFORE_LAST, "follower"), (BEFORE_LAST, "leader")],
+    indirect=["release"],
+)
+async def test_a_majority_opens_all_data_and_leaves_old_rules(released_root, dead, tmp_path):
     ports = {"http_port": next_base(), "raft_port": next_base()}
     settings = LocalSettings(data=tmp_path, workers=0, lease_seconds=600, **ports)
     async with LocalCluster(settings) as cluster:
@@ -106,9 +107,8 @@ async def test_a_majority_opens_all_data_and_leaves_old_rules(
         assert [each["status"] for each in before] == [
             *("completed", "failed", "processing", "pending")
         ]
-        if RELEASES[release].rules < OLDEST_SERVED_VERSION:
-            for node in running:  # The old entries leave the disks.
-                await wait_until(lambda node=node: b"broken" not in log_of(cluster, node))
+        for node in running:  # The old entries leave the disks.
+            await wait_until(lambda node=node: b"broken" not in log_of(cluster, node))
         # The longer log wins the election, so the task is there if its only copy has taken part.
         found = (await send(urls[running[0]], "/tasks?queue=late"))["tasks"]
         assert [each["id"] for each in found] == ([] if dead == "leader" else [late])

@@ -4,6 +4,8 @@ import asyncio
 import json
 import sys
 
+import pytest
+
 from quorate import Client
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.upgrade.released import REPOSITORY, program
@@ -40,6 +42,7 @@ async def test_a_released_client_submits_lists_cancels_and_waits_for_workflows(
     assert seen == {"blocked": [2, 1], "ends": ["shipped", "cancelled"]}
 
 
+@pytest.mark.integration
 async def test_a_workflow_goes_on_in_a_restored_cluster(
     small_cluster, command_line, tmp_path, free_port
 ):

@@ -15,6 +15,8 @@ from tests.upgrade.workflow_groups import Groups
 from tests.upgrade.workflow_trees import TREES
 from tests.upgrade.workflows_of_0_3_0 import LETTERS, NUMBERS, effects_of
 
+pytestmark = pytest.mark.integration
+
 WITH_PATCHES = ("new_path", "old_path")  # 0.3.0 has none.
 
 
@@ -92,8 +94,8 @@ async def test_workflows_go_on_through_a_rolling_upgrade_on_both_workers(begin, 
         await check(groups, trees, earlier=earlier, later=later)
 
 
-# The first release with each version of replays, and the last that needs all nodes stopped.
-@with_releases("0.3.0", "0.4.0", "0.5.0", "0.10.0")
+# The fixtures of these releases lack trees. `tests/fixtures` has those of all later ones.
+@with_releases("0.3.0", "0.4.0")
 async def test_workflows_go_on_after_all_processes_were_stopped_and_upgraded(begin, trees):
     cluster = await begin()
     await cluster.stop()
