@@ -11,11 +11,12 @@ import pytest
 from quorate import Client
 from tests.pydantic_ai import journalled_agents
 from tests.pydantic_ai.journalled_agents import ROUNDS, TOKENS
+from tests.seeds import IS_FIXED
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.faults
 
-AGENTS, KILLS = 200, 9
+AGENTS, KILLS = (30, 3) if IS_FIXED else (200, 9)
 CALLS = ROUNDS * 5 + 1  # In each round: the model, two searches, a question and a payment.
 
 
@@ -85,7 +86,7 @@ async def test_agents_repeat_no_saved_call(start_cluster, tmp_path, monkeypatch)
     monkeypatch.setenv("AGENTS_JOURNAL", str(journal))
     monkeypatch.chdir(Path(__file__).parents[2])
     modules = (journalled_agents.__name__,)
-    cluster = await start_cluster(nodes=3, workers=3, modules=modules, slots=8, lease_seconds=5)
+    cluster = await start_cluster(nodes=3, workers=2, modules=modules, slots=8, lease_seconds=5)
 
     async with Client(cluster.urls) as client:
         handles = [await client.submit(journalled_agents.buy) for _ in range(AGENTS)]

@@ -37,7 +37,7 @@ async def test_ten_times_the_calls_store_ten_times_the_bytes(start_cluster, tmp_
     growth = {}
 
     async with Client(cluster.urls) as client:
-        for calls in (50, 500):
+        for calls in (20, 200):
             before = stored_bytes(tmp_path / "node1")
             handle = await client.submit(read, calls)
             await handle.result(timeout=300)
@@ -45,5 +45,5 @@ async def test_ten_times_the_calls_store_ten_times_the_bytes(start_cluster, tmp_
             assert len(await handle.steps()) == calls + 2
 
     print(growth)  # noqa: T201 - For `pytest -s`.
-    assert growth[50] > 25 * 1000  # The results of the tool are there.
-    assert 8 < growth[500] / growth[50] < 11
+    assert growth[20] > 10 * 1000  # The results of the tool are there.
+    assert 8 < growth[200] / growth[20] < 11

@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 
 from quorate import BlockingClient
-from tests.ports import next_base, next_port
+from tests.ports import next_port
 from tests.processes import children_of, is_running
 from tests.waiting import until
+from tests.worker.short_leases import ShortLeaseNode
 
 LEASE_SECONDS = 3
 END_SECONDS = 60
@@ -35,21 +36,17 @@ WRAPPERS = {
 
 @contextmanager
 def running_host(command_line):
-    port = next_base()
-    options = ("--id", "a", "--cluster", f"a=127.0.0.1:{port + 1}", "--http", f"127.0.0.1:{port}")
-    options += ("--data", "data", "--lease-seconds", str(LEASE_SECONDS))
-    with command_line.running("node", *options) as node, ExitStack() as stack:
-        assert any("leads term" in line for line in node.stdout)
-        yield Host(command_line, node, f"http://127.0.0.1:{port}", stack)
+    with ShortLeaseNode(LEASE_SECONDS) as node, ExitStack() as stack:
+        yield Host(command_line, node, stack)
 
 
 class Host:
-    def __init__(self, command_line, node, url, stack):
-        self.node, self.url, self._stack = node, url, stack
-        self.client = stack.enter_context(BlockingClient(url))
+    def __init__(self, command_line, node, stack):
+        self.node, self.url, self._stack = node, node.url, stack
+        self.client = stack.enter_context(BlockingClient(self.url))
         self.directory = command_line.directory
         self.environment = command_line.environment
-        self.command = command_line.command("worker", "unruly", "--url", url)
+        self.command = command_line.command("worker", "unruly", "--url", self.url)
         self.module = self.directory / "unruly.py"
         self.module.write_text(Path(__file__).with_name("unruly_handlers.py").read_text())
 

@@ -5,7 +5,10 @@ from __future__ import annotations
 import ctypes
 
 from quorate.worker.context import Context
+from quorate.worker.session import heartbeat
 from quorate.worker.tasks import task
+
+heartbeat.FROZEN_OVERRUN_SECONDS = 2
 
 
 @task("hold")

@@ -13,6 +13,7 @@ from quorate import Client
 from tests.ports import next_port
 from tests.testing.crashes.running import place_of, run_pytest, write_files
 from tests.waiting import wait_until
+from tests.worker.short_leases import ShortLeaseNode
 
 pytestmark = [
     pytest.mark.integration,
@@ -338,11 +339,15 @@ def test_a_test_inside_a_transaction_is_told_what_it_needs(project, request, dat
         assert "django_db(transaction=True)" in found.errors[f"test_shop.test_{name}"]
 
 
+@pytest.fixture
+def url():
+    with ShortLeaseNode(1.5) as node:
+        yield node.url
+
+
 @pytest.mark.faults
 @pytest.mark.parametrize(("name", "point", "effects"), CASES)
-async def test_a_real_kill_has_the_same_effects(project, port, start_cluster, name, point, effects):
-    cluster = await start_cluster(nodes=1, workers=0, lease_seconds=1.5)
-    url = cluster.urls[0]
+async def test_a_real_kill_has_the_same_effects(project, port, url, name, point, effects):
     variables = {"QUORATE_URL": url, "SHOP_PORT": port, "DJANGO_SETTINGS_MODULE": "settings"}
 
     async def start(*arguments):

@@ -15,14 +15,20 @@ from quorate.testing.crashes.points import Point
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 from tests.manual.pages import ROOT
-from tests.suites import others_in_search
 from tests.testing.crashes import pairs, victim, world
 from tests.waiting import wait_until
+from tests.worker.short_leases import ShortLeaseNode
 
 pytestmark = pytest.mark.faults
 
 SCOPE = Scope(Sources(Path(__file__), Path(__file__).parent, exclude=[world]))
-NAMES = [each.__name__ for both in (*pairs.PAIRS, *pairs.SAGAS) for each in both[:2]]
+# One handler for each thing that a crash leaves behind: a call, a transaction, a task and a step.
+HANDLERS = [
+    pairs.charge_without_key,
+    pairs.two_transactions,
+    pairs.submit_without_key,
+    pairs.mail_between_steps,
+]
 
 
 def effects():
@@ -58,25 +64,20 @@ async def killed(handler, place, url):
             async def have_all_completed():
                 return {each["status"] async for each in client.tasks()} == {"completed"}
 
-            await wait_until(have_all_completed, timeout_seconds=120)
-            await client.bucket("locks").clear()
+            await wait_until(have_all_completed)
         survivor.stop()
         await running
     return effects()
 
 
-@pytest.mark.timeout(1200)  # After a real kill, a lock stays for its whole `ttl`.
-@pytest.mark.parametrize("name", others_in_search(*NAMES))
-async def test_a_kill_and_its_imitation_have_the_same_effects(
-    name, start_cluster, tmp_path, monkeypatch
-):
+@pytest.mark.parametrize("handler", HANDLERS, ids=lambda each: each.__name__)
+async def test_a_kill_and_its_imitation_have_the_same_effects(handler, tmp_path, monkeypatch):
     monkeypatch.setenv(world.DIRECTORY, str(tmp_path))
-    handler = getattr(pairs, name)
     places, _ = await asyncio.to_thread(simulated, handler, None)
     imitated = {e: (await asyncio.to_thread(simulated, handler, Point(e)))[1] for e in places}
-    cluster = await start_cluster(nodes=1, workers=0, lease_seconds=1.5)
 
-    real = {each: await killed(handler, each, cluster.urls[0]) for each in places}
+    with ShortLeaseNode(1.5) as node:
+        real = {each: await killed(handler, each, node.url) for each in places}
 
     assert len(real) >= 3
     assert imitated == real

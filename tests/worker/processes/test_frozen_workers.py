@@ -62,7 +62,7 @@ def test_it_is_noticed_without_a_cluster_and_its_end_clears_the_check(host):
     host.reading("freeze", timeout=3)
     host.open()
 
-    host.node.kill()
+    host.node.stop()
     until(lambda: not host.is_alive())
     worker.kill()
 
@@ -98,7 +98,7 @@ def test_a_worker_that_responds_is_alive_with_an_overdue_run_and_without_a_clust
     host.subprocess_of("plain", timeout=2)
     until(lambda: "slots blocked" in host.log)
 
-    host.node.kill()
+    host.node.stop()
     worker.terminate()  # It tries to deregister for longer than a lease.
 
     until(lambda: "deregistration failed" in host.log or not host.is_alive())

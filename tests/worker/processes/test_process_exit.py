@@ -30,7 +30,9 @@ async def to_thread(context):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("type_", ["database", "to_thread"])
+@pytest.mark.parametrize(
+    "type_", [pytest.param("database", marks=pytest.mark.integration), "to_thread"]
+)
 def test_a_worker_exits_although_a_thread_of_a_handler_never_ends(
     quorate_cluster, command_line, type_
 ):

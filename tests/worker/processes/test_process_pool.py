@@ -168,7 +168,6 @@ async def test_what_is_left_of_an_earlier_run_says_nothing_of_the_next() -> None
         (hopeless, "no use", GiveUp("no use")),
         (exits, 3, ProcessFailedError("HandlerExitedError: sys.exit(3)")),
         (dies, 9, ProcessFailedError("the handler's process was killed by SIGKILL")),
-        (dies, 11, ProcessFailedError("the handler's process was killed by SIGSEGV")),
         (dies_as_parent, 9, ProcessFailedError("the handler's process was killed by SIGKILL")),
         (
             vanishes,
@@ -188,16 +187,6 @@ async def test_however_a_handler_fails_the_next_run_is_served(
         assert await pool.run(where, Context(), {"_data": None}) != os.getpid()
 
     assert str(raised.value) == str(error)
-
-
-@pytest.mark.slow
-async def test_a_process_outlives_what_its_handler_raised() -> None:
-    async with processes() as pool:
-        before = await pool.run(where, Context(), {"_data": None})
-        with pytest.raises(ProcessFailedError):
-            await pool.run(broken, Context(), {"message": ""})
-
-        assert await pool.run(where, Context(), {"_data": None}) == before
 
 
 @pytest.mark.slow

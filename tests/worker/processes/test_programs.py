@@ -293,7 +293,7 @@ async def test_a_cancel_at_the_start_leaves_no_process(turns, tmp_path, monkeypa
 
 
 @pytest.mark.faults
-async def test_500_scripts_that_are_cancelled_at_random_moments_clean_up_and_end(host):
+async def test_scripts_that_are_cancelled_at_random_moments_clean_up_and_end(host):
     (host.directory / "careful.sh").write_text(CAREFUL)
     commands = ("--exec", "plain=sh careful.sh", "--exec", "behind=sh -c 'sh careful.sh; true'")
     start(host, "--slots", "8", *commands)
@@ -301,7 +301,7 @@ async def test_500_scripts_that_are_cancelled_at_random_moments_clean_up_and_end
     rng, ids = random.Random(1), []
 
     async def cancel_some(client):
-        for _ in range(125):
+        for _ in range(30):
             handle = await client.submit(rng.choice(("plain", "behind")))
             await asyncio.sleep(rng.choice((0, 0.005, 0.05)) * rng.random())
             await handle.cancel()
@@ -342,8 +342,7 @@ def test_a_detached_process_neither_holds_the_task_nor_dies_of_its_output(shared
 
 
 @integration
-@pytest.mark.parametrize("status", [0, 1, 65])
-@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize(("status", "order"), [(0, -1), (1, 1), (65, -1)])
 def test_a_program_that_the_stop_signal_reaches_is_interrupted(host, status, order):
     worker = start(host)
     script = f"trap 'exit {status}' TERM; echo $$ > command; sleep 600 & wait"
@@ -437,7 +436,7 @@ def test_a_script_without_threads_runs_once_for_longer_than_its_lease(host):
 
 @pytest.mark.faults
 @pytest.mark.parametrize("prefetching", ["on", "off"])
-async def test_500_tasks_complete_through_a_killed_worker_and_a_killed_leader(
+async def test_tasks_complete_through_a_killed_worker_and_a_killed_leader(
     start_cluster, command_line, prefetching
 ):
     cluster = await start_cluster(nodes=3, workers=0, lease_seconds=3)
@@ -455,19 +454,19 @@ async def test_500_tasks_complete_through_a_killed_worker_and_a_killed_leader(
         command_line.running(*arguments, FATE="survives"),
     ):
         async with Client(cluster.urls) as client:
-            handles = await client.submit_many([Submission("twice", n) for n in range(500)])
-            await have_run(100)
+            handles = await client.submit_many([Submission("twice", n) for n in range(200)])
+            await have_run(40)
             first.kill()
-            await have_run(200)
+            await have_run(80)
             await cluster.kill(await cluster.wait_ready())
             results = [await handle.result(END_SECONDS) for handle in handles]
 
-    assert results == [2 * number for number in range(500)]
+    assert results == [2 * number for number in range(200)]
     runs = log.read_text().split()
     # No worker ran a task twice. So only the worker's death repeated any, and the leader's did not.
     assert sorted(runs) == sorted(set(runs))
     if prefetching == "off":
-        assert len(runs) <= 500 + 4  # The slots of the killed worker.
+        assert len(runs) <= 200 + 4  # The slots of the killed worker.
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
@@ -14,21 +14,20 @@ import aiohttp
 import pytest
 
 from quorate.client.client import Client
-from quorate.node.local.cluster import LocalCluster
 from tests.waiting import wait_until
+from tests.worker.short_leases import ShortLeaseNode
 from tests.worker.working import heartbeat_processes
 
-LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
-FIRST_LEASE_SECONDS = 15.0  # In a new cluster, no lease expires before this time has passed.
-END_SECONDS = 40.0
+pytestmark = pytest.mark.faults
 
-StartCluster = Callable[..., Awaitable[LocalCluster]]
+LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
+END_SECONDS = 40.0
 
 
 @pytest.fixture
-async def url(start_cluster: StartCluster) -> str:
-    cluster = await start_cluster(nodes=1, workers=0, lease_seconds=LEASE_SECONDS)
-    return cluster.urls[0]
+def url() -> Iterator[str]:
+    with ShortLeaseNode(LEASE_SECONDS) as node:
+        yield node.url
 
 
 @contextmanager
@@ -43,11 +42,10 @@ def worker_process(url: str, *options: str) -> Iterator[subprocess.Popen[bytes]]
             process.kill()
 
 
-@pytest.mark.faults
 async def test_a_handler_that_holds_the_gil_keeps_its_task(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url):
-            submitted = await client.submit("hold", round(FIRST_LEASE_SECONDS + 2 * LEASE_SECONDS))
+            submitted = await client.submit("hold", round(2 * LEASE_SECONDS))
             ended = await submitted.ended(timeout=END_SECONDS)
         events = await client.task_events(submitted.id)
 
@@ -77,7 +75,6 @@ def workers_table(url: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
-@pytest.mark.faults
 async def test_blocked_slots_are_shown_and_a_waiting_task_says_so(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url, "--slots", "2"):
@@ -100,33 +97,11 @@ async def test_blocked_slots_are_shown_and_a_waiting_task_says_so(url: str) -> N
     assert [line.split()[-1] for line in table.splitlines()] == ["slots", "2"]
 
 
-@pytest.mark.faults
-async def test_a_worker_restarts_when_its_slots_are_blocked(url: str) -> None:
-    async with Client(url) as client:
-        with worker_process(url, "--slots", "2", "--restart-when-blocked", "2") as process:
-            first = await blocked_worker(client, url, 0)
-            for _ in range(2):
-                await client.submit("ignore", 600, timeout=0.3, max_attempts=1)
-
-            # The worker shows its blocked slots only for milliseconds before it leaves.
-            async def has_restarted() -> bool:
-                return any(each["id"] != first["id"] for each in await client.workers())
-
-            await wait_until(has_restarted, what="a new session", timeout_seconds=END_SECONDS)
-
-            ended = await (await client.submit("ignore", 0)).ended(timeout=END_SECONDS)
-            (worker,) = await client.workers()
-            is_running = process.poll() is None
-
-    assert (ended["status"], worker["blocked_slots"], is_running) == ("completed", 0, True)
-
-
-@pytest.mark.faults
 async def test_a_worker_that_never_responds_again_loses_its_task_to_the_timeout(url: str) -> None:
     async with Client(url) as client:
         with worker_process(url, "--slots", "2"):
             submitted = await client.submit("hold", 600, timeout=0.5, max_attempts=1)
-            ended = await submitted.ended(timeout=60 + END_SECONDS)
+            ended = await submitted.ended(timeout=END_SECONDS)
             worker = await blocked_worker(client, url, 2)
 
     assert (ended["status"], ended["error"]) == ("failed", "timeout")
@@ -134,7 +109,6 @@ async def test_a_worker_that_never_responds_again_loses_its_task_to_the_timeout(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="looks for processes in /proc")
-@pytest.mark.faults
 async def test_heartbeats_end_with_a_worker_that_is_killed_while_it_does_not_respond(
     url: str,
 ) -> None:

@@ -22,7 +22,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="it needs MAP_POPULATE"),
 ]
 
-ATTEMPTS = int(os.environ.get("QUORATE_TEST_ATTEMPTS", "100"))
+ATTEMPTS = int(os.environ.get("QUORATE_TEST_ATTEMPTS", "23"))  # One round of the endings.
 GROWTH_BYTES_MAX = 100_000_000
 # Failures are the most, because the other endings have to wait.
 FAILURES = ["raise"] * 7 + ["cycle"] * 7

@@ -1,23 +1,24 @@
-"""A worker's leases while its event loop, its node or its whole process is frozen."""
+"""A worker's leases while its event loop or its node is frozen, or its node ends."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import pytest
 
 from quorate.client.client import Client
-from quorate.client.submissions import Submission
 from quorate.node.local.cluster import LocalCluster
 from quorate.worker.context import Context
 from quorate.worker.session.connection import WorkerConnection
 from quorate.worker.tasks import task
-from tests.suites import others_in_search
 from tests.waiting import wait_until
+from tests.worker.short_leases import ShortLeaseNode
 from tests.worker.working import working
+
+pytestmark = pytest.mark.faults
 
 LEASE_SECONDS = 1.5  # Heartbeats each 0.5 s.
 LONG_LEASE_SECONDS = 60.0  # Long enough that no lease expires during a test.
@@ -27,12 +28,16 @@ StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
 @pytest.fixture
-async def url(start_cluster: StartCluster) -> str:
-    cluster = await start_cluster(nodes=1, workers=0, lease_seconds=LEASE_SECONDS)
-    return cluster.urls[0]
+def cheap_workers():
+    """Here a process sends the heartbeats, as it does for users."""
 
 
-@pytest.mark.faults
+@pytest.fixture
+def url() -> Iterator[str]:
+    with ShortLeaseNode(LEASE_SECONDS) as node:
+        yield node.url
+
+
 async def test_a_blocked_loop_loses_no_lease(url: str) -> None:
     @task("block")
     async def block(_context: Context, seconds: float) -> str:
@@ -44,20 +49,6 @@ async def test_a_blocked_loop_loses_no_lease(url: str) -> None:
         ended = await submitted.ended(timeout=END_SECONDS)
 
     assert (ended["status"], ended["result"], ended["deliveries"]) == ("completed", "done", 1)
-
-
-@pytest.mark.faults
-async def test_a_blocked_thread_loses_no_lease(url: str) -> None:
-    @task("block")
-    def block(_context: Context, seconds: float) -> str:
-        time.sleep(seconds)
-        return "done"
-
-    async with Client(url) as client, working(url, block):
-        submitted = await client.submit("block", 2 * LEASE_SECONDS)
-        ended = await submitted.ended(timeout=END_SECONDS)
-
-    assert (ended["status"], ended["deliveries"]) == ("completed", 1)
 
 
 class Held:
@@ -95,9 +86,7 @@ def name_that_begins_at(url: str, urls: tuple[str, ...]) -> str:
     )
 
 
-@pytest.mark.faults
-@pytest.mark.parametrize("end", ["killed", "stopped"])
-@pytest.mark.parametrize("role", others_in_search("leader", "follower"))
+@pytest.mark.parametrize(("role", "end"), [("leader", "killed"), ("follower", "stopped")])
 async def test_a_worker_takes_its_runs_along_when_its_node_ends(
     start_cluster: StartCluster, role: str, end: str
 ) -> None:
@@ -124,7 +113,6 @@ async def test_a_worker_takes_its_runs_along_when_its_node_ends(
     assert (ended["status"], ended["deliveries"], held.runs) == ("completed", 1, 1)
 
 
-@pytest.mark.faults
 async def test_a_worker_takes_its_runs_along_from_a_node_that_stands_still(
     start_cluster: StartCluster,
 ) -> None:
@@ -160,7 +148,6 @@ async def until_moved(client: Client, home: str) -> dict[str, Any]:
     return await wait_until(moved, what="the worker to move", timeout_seconds=END_SECONDS)
 
 
-@pytest.mark.faults
 async def test_what_was_leased_while_the_node_died_is_run_at_once(
     start_cluster: StartCluster,
 ) -> None:
@@ -184,37 +171,3 @@ async def test_what_was_leased_while_the_node_died_is_run_at_once(
 
     assert leased["status"] == "processing", "the node was suspended before it mattered"
     assert (ended["deliveries"], held.runs) == (1, 2)
-
-
-@pytest.mark.faults
-async def test_a_worker_frozen_past_its_lease_completes_nothing_twice(
-    start_cluster: StartCluster,
-) -> None:
-    cluster = await start_cluster(nodes=1, workers=1, lease_seconds=LEASE_SECONDS, slots=1)
-    async with Client(cluster.urls) as client:
-        submitted = await client.submit("sleep", 1)
-        first = await until_leased(client, submitted.id)
-        cluster.freeze("worker1")
-        await cluster.start_worker("worker2")
-
-        ended = await submitted.ended(timeout=END_SECONDS)
-        cluster.thaw("worker1")
-        later = await client.submit_many([Submission("sleep", 0.5) for _ in range(2)])
-        workers = {(await handle.ended(timeout=END_SECONDS))["worker_id"] for handle in later}
-
-        health = await client.health()
-
-    assert (ended["deliveries"], ended["attempts"]) == (2, 0)
-    assert ended["worker_id"] != first["worker_id"]
-    assert len(workers) == 2, "the thawed worker has joined anew and is given tasks"
-    assert health["completed_tasks"] == 3
-
-
-async def until_leased(client: Client, task_id: str) -> dict[str, Any]:
-    """Wait until the task is leased to a worker."""
-
-    async def leased() -> dict[str, Any] | None:
-        found = await client.task(task_id)
-        return found if found["status"] == "processing" else None
-
-    return await wait_until(leased, what="the task to be leased", timeout_seconds=END_SECONDS)

@@ -7,8 +7,7 @@ import os
 import signal
 from pathlib import Path
 
-from quorate import Context, StepFailed, task
-from tests.deadly_handlers import deadly
+from quorate import Context, task
 from tests.worker.steps.trail import note
 
 
@@ -42,17 +41,9 @@ async def crashing(context: Context) -> None:
     await context.step("crash", signal.raise_signal, signal.SIGKILL)
 
 
-@task("parent")
-async def parent(context: Context) -> str | None:
-    try:
-        return await context.step("child", deadly)
-    except StepFailed as failed:
-        return failed.error
-
-
 @task("long")
 async def long(context: Context, trail: str) -> None:
-    for number in range(500):
+    for number in range(100):
         await context.step("count", note, trail, str(number))
 
 

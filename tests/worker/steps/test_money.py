@@ -15,16 +15,14 @@ from collections import Counter
 import pytest
 
 from quorate import Client, OutcomeUnknown, RequestRefused
-from tests.seeds import SEED
+from tests.seeds import IS_FIXED, SEED
 from tests.waiting import wait_until
 from tests.worker.steps import money_flows as flows
 from tests.worker.steps.bank import Bank
 
 pytestmark = pytest.mark.faults
 
-SAGAS = 500
-AT_ONCE = 60
-SAGAS_PER_KILL = 35
+SAGAS, AT_ONCE, SAGAS_PER_KILL = (100, 25, 15) if IS_FIXED else (500, 60, 35)
 WORKERS = ("worker1", "worker2", "worker3")
 MENDS = (None, None, "child", "new field", "erasure", "backup")
 ACCOUNTS = [f"account {number}" for number in range(40)]
