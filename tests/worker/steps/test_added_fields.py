@@ -11,6 +11,8 @@ from quorate import task
 from tests.worker.steps.test_changed_code import deployed
 from tests.worker.steps.trail import settle, started
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Item:
@@ -62,8 +64,14 @@ def ended_after(cluster, old, new):
     return handle.task()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("modes", [(None, None), ("inputs", "inputs"), (None, "inputs")])
+@pytest.mark.parametrize(
+    "modes",
+    [
+        (None, None),
+        ("inputs", "inputs"),
+        pytest.param((None, "inputs"), marks=pytest.mark.integration),
+    ],
+)
 @pytest.mark.parametrize("kind", [Longer, OtherDefault, Model])
 def test_a_new_field_or_default_neither_warns_nor_repeats_a_step(quorate_cluster, kind, modes):
     charged.clear()
@@ -74,7 +82,6 @@ def test_a_new_field_or_default_neither_warns_nor_repeats_a_step(quorate_cluster
     assert (ended["status"], ended["warnings"], "".join(charged)) == ("completed", [], "abaac")
 
 
-@pytest.mark.slow
 def test_a_new_field_does_not_hide_a_changed_order(quorate_cluster):
     handle = started(quorate_cluster, version(Item, None, "ab"))
     deployed(quorate_cluster, version(Longer, None, "ba"))

@@ -12,6 +12,8 @@ from quorate import BlockingClient, Context, Encrypted, GiveUp, TaskEnded, TaskF
 from quorate.protocol.wire.step_names import saved_name
 from tests.worker.steps.trail import settle, started
 
+pytestmark = pytest.mark.slow
+
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
 
 

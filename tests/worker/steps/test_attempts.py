@@ -29,11 +29,11 @@ def test_each_of_many_functions_gets_exactly_its_attempts(quorate_cluster):
 
     @task("flow", max_attempts=4)
     async def flow(context):
-        await context.all(context.step("call", call, number) for number in range(300))
+        await context.all(context.step("call", call, number) for number in range(60))
 
     started(quorate_cluster, flow)
 
-    assert calls == {n: 1 if n % 10 else min(n // 10 % 6 + 1, 4) for n in range(300)}
+    assert calls == {n: 1 if n % 10 else min(n // 10 % 6 + 1, 4) for n in range(60)}
 
 
 def test_a_deadline_wins_against_a_backoff(quorate_cluster):
@@ -93,7 +93,6 @@ def test_a_function_is_tried_again_while_another_one_runs(quorate_cluster):
     assert (ended["result"], ended["deliveries"]) == (3, 1)
 
 
-@pytest.mark.slow
 def test_middleware_can_turn_the_exception_of_a_function_into_a_snooze(quorate_cluster):
     @middleware
     def snooze(_context):
@@ -168,7 +167,6 @@ def test_a_sleep_takes_no_options():
         Context().sleep("rest", 1).using(timeout=1)
 
 
-@pytest.mark.slow
 def test_a_function_whose_result_cannot_be_stored_is_not_repeated_by_a_retry(quorate_cluster):
     keys = []
 

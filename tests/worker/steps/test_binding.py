@@ -18,8 +18,6 @@ from quorate import Context, GiveUp, resource, task
 from tests.shared_list import SharedList
 from tests.worker.steps.trail import begun_earlier, started, statuses
 
-pytestmark = pytest.mark.slow
-
 NAMES = ["ann", "bob", "cy"]
 
 
@@ -84,6 +82,7 @@ def flow_of(make, **options):
     return flow
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 def test_each_function_of_a_loop_sees_its_own_item(quorate_cluster, form):
     assert started(quorate_cluster, flow_of(FORMS[form])).result(timeout=30) == NAMES
@@ -121,6 +120,7 @@ def test_a_test_with_its_own_context_sees_the_same():
     assert in_generator(Context()).result() == NAMES
 
 
+@pytest.mark.slow
 def test_a_workflow_of_0_10_0_shares_the_variables_that_an_inner_function_assigns(quorate_cluster):
     @task("flow", match_steps="number")
     async def flow(context):
@@ -183,7 +183,10 @@ CHANGES = {
 }
 
 
-@pytest.mark.parametrize("match_steps", [None, "inputs"])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "match_steps", [None, pytest.param("inputs", marks=pytest.mark.integration)]
+)
 @pytest.mark.parametrize("form", CHANGES)
 def test_a_function_gets_its_data_as_they_were_when_it_was_made(quorate_cluster, form, match_steps):
     make, results = CHANGES[form]
@@ -256,6 +259,7 @@ def test_the_handler_may_add_results_to_the_dict_of_a_step(quorate_cluster):
     assert found == {"user": "bob", "a": "abob", "b": "bbob"}
 
 
+@pytest.mark.slow
 def test_resources_and_what_outlives_the_run_are_shared(quorate_cluster):
     calls = []
 
@@ -277,6 +281,7 @@ def test_resources_and_what_outlives_the_run_are_shared(quorate_cluster):
     assert (handle.result(timeout=30), calls) == ([1, 1, 2], [None, None])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("replay", "names"), [(3, ["cy"] * 3), (4, NAMES)])
 def test_an_older_workflow_keeps_the_binding_of_its_variables(quorate_cluster, replay, names):
     handle = begun_earlier(quorate_cluster, flow_of(in_generator), replay=replay)

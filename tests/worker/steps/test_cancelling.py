@@ -24,7 +24,6 @@ async def undoing(context, name, calls):
         raise
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_children_compensate_before_their_parent(quorate_cluster, replay):
     calls = SharedList()
@@ -86,7 +85,6 @@ def test_each_branch_and_the_handler_compensate(quorate_cluster, joined_by):
     assert (handle.status(), sorted(calls)) == ("cancelled", ["a", "bbb", "r"])
 
 
-@pytest.mark.slow
 def test_a_running_function_is_interrupted_and_does_not_run_again(quorate_cluster):
     calls = SharedList()
 
@@ -134,7 +132,6 @@ def give_up():
     raise GiveUp("the refund is declined")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("undo", "status"), [(int, "completed"), (give_up, "failed")])
 def test_the_compensation_decides_how_the_task_ends(quorate_cluster, undo, status):
     @task("flow")

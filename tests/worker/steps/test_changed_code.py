@@ -45,8 +45,14 @@ def order(calls, place=None):
     return flow
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("waits_at", [0, 2, 3])
+@pytest.mark.parametrize(
+    "waits_at",
+    [
+        pytest.param(0, marks=pytest.mark.integration),
+        2,
+        pytest.param(3, marks=pytest.mark.integration),
+    ],
+)
 @pytest.mark.parametrize("place", range(5))
 def test_a_patch_is_true_unless_old_code_has_passed_it(quorate_cluster, place, waits_at):
     calls, signals = SharedList(), ["begin", "packed"]
@@ -65,7 +71,6 @@ def test_a_patch_is_true_unless_old_code_has_passed_it(quorate_cluster, place, w
     assert sorted(calls) == ["charge", *["check"] * is_new, "ship"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_a_new_workflow_takes_the_new_path_in_each_branch(quorate_cluster, replay):
     @task("flow")
@@ -81,7 +86,6 @@ def test_a_new_workflow_takes_the_new_path_in_each_branch(quorate_cluster, repla
     assert handle.result(timeout=30) == [True, [True, True], [True, True]]
 
 
-@pytest.mark.slow
 def test_a_step_that_is_made_before_a_patch_and_awaited_after_it_counts(quorate_cluster):
     def version(*, has_patch):
         @task("flow", max_attempts=1)
@@ -132,7 +136,6 @@ def test_the_answer_is_saved_before_the_next_function_runs(quorate_cluster):
     assert started(quorate_cluster, flow).result(timeout=30) == {"patch:check": True}
 
 
-@pytest.mark.slow
 def test_a_patch_does_not_keep_a_failure_from_being_retried(quorate_cluster):
     outcomes = [GiveUp("down"), "paid"]
 
@@ -179,7 +182,6 @@ def test_old_code_leaves_a_workflow_on_the_new_path_to_new_code(quorate_cluster)
     assert "on the new path of the patch 'bank'" in handle.task()["error"]
 
 
-@pytest.mark.slow
 def test_a_patch_that_is_true_can_be_removed(quorate_cluster):
     calls = SharedList()
     handle = started(quorate_cluster, payment(calls, "both"))
@@ -226,7 +228,6 @@ def test_a_renamed_step_gets_what_was_saved_under_its_former_name(quorate_cluste
     assert names == ["pay", "after pay", "charge", "after charge"]
 
 
-@pytest.mark.slow
 def test_a_renamed_compensation_counts_as_reached(quorate_cluster):
     calls = SharedList()
 
@@ -284,6 +285,7 @@ def test_a_handler_in_a_process_knows_its_renamed_steps(quorate_cluster):
     assert handle.result(timeout=30) == ["old", False, True]
 
 
+@pytest.mark.slow
 def test_a_former_name_cannot_be_that_of_another_step(quorate_cluster):
     @task("flow", renamed_steps={"pay": "charge"})
     async def flow(context):
@@ -391,6 +393,7 @@ def test_waking_delivers_a_signal_that_arrived_before_the_new_code(quorate_clust
     assert handle.result(timeout=30) == 7
 
 
+@pytest.mark.slow
 def test_a_workflow_that_is_woken_for_nothing_keeps_its_wait(quorate_cluster):
     handle = started(quorate_cluster, approval("go"))
     before = handle.steps()

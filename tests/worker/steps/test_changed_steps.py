@@ -23,8 +23,6 @@ from tests.worker.steps.test_changed_code import deployed
 from tests.worker.steps.test_identity import capturing
 from tests.worker.steps.trail import begun_earlier, settle, started
 
-pytestmark = pytest.mark.slow
-
 
 @dataclass
 class Customer:
@@ -103,6 +101,7 @@ def billing(bill, **options):
     return flow
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", BILLS)
 def test_no_item_gets_the_result_of_another(quorate_cluster, form):
     error = first_error(quorate_cluster, billing(BILLS[form]), double)
@@ -143,6 +142,7 @@ class Account(Base):
     is_paid: Mapped[bool] = mapped_column(default=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("condition", "stops"), [(~Account.is_paid, True), (True, False)])
 def test_the_row_of_a_model_is_compared_by_its_key(quorate_cluster, tmp_path, condition, stops):
     engine = create_engine(f"sqlite:///{tmp_path}/shop")
@@ -186,6 +186,7 @@ HARMLESS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", HARMLESS)
 def test_what_names_no_other_item_goes_on(quorate_cluster, form):
     assert not first_error(quorate_cluster, billing(HARMLESS[form]), double)
@@ -214,6 +215,7 @@ def test_variables_and_resources_that_outlive_the_run_are_not_compared(quorate_c
     assert (handle.status(), calls, count) == ("completed", ["1"], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", [None, 7, True])
 def test_a_new_resource_does_not_change_the_inputs_that_equal_its_value(quorate_cluster, value):
     @resource
@@ -263,6 +265,7 @@ def test_the_error_lists_the_present_inputs_without_long_texts(quorate_cluster):
     assert "they are now ('bob', 7, <list of 2>, token='sk_l…')" in error
 
 
+@pytest.mark.slow
 def test_the_error_shows_no_value_of_a_run_with_a_secret(quorate_cluster):
     @task("flow")
     async def flow(context, pin: Encrypted[int]):
@@ -288,6 +291,7 @@ def keyed_between_steps(bank, is_up):
     return flow
 
 
+@pytest.mark.slow
 def test_a_step_that_has_failed_does_not_run_with_other_inputs_after_a_resume(quorate_cluster):
     keys, is_up = set(), []
     handle = started(quorate_cluster, keyed_between_steps(keys, is_up))
@@ -302,6 +306,7 @@ def test_a_step_that_has_failed_does_not_run_with_other_inputs_after_a_resume(qu
     assert (handle.result(timeout=30), len(keys)) == (None, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [3, 4])
 def test_an_older_workflow_only_gets_a_warning_for_other_inputs(quorate_cluster, replay):
     @task("flow")

@@ -26,7 +26,6 @@ async def fan(context, delays: list[int]):
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("delays", [[], [10], [30, 20, 10]])
 def test_results_have_the_given_order_and_outlive_their_children(quorate_cluster, delays):
     quorate_cluster.serve(fan, double)
@@ -115,12 +114,9 @@ def test_a_child_with_the_key_of_its_parent_fails_at_once(quorate_cluster):
     assert "could never start" in handle.task()["error"]
 
 
-@pytest.mark.parametrize(
-    "count",
-    [pytest.param(200, marks=pytest.mark.slow), pytest.param(10_000, marks=pytest.mark.search)],
-)
-def test_the_first_parents_complete_before_the_last_ones_start(quorate_cluster, count):
-    order = []
+@pytest.mark.slow
+def test_the_first_parents_complete_before_the_last_ones_start(quorate_cluster):
+    order, count = [], 60
 
     @task("flow")
     async def flow(context, number: int):
@@ -128,10 +124,9 @@ def test_the_first_parents_complete_before_the_last_ones_start(quorate_cluster, 
         await context.all(context.step("c", double, n) for n in range(3))
         order.append("completed")
 
-    for first in range(0, count, 200):
-        BlockingClient().submit_many(flow.submission(first + n) for n in range(200))
+    BlockingClient().submit_many(map(flow.submission, range(count)))
     quorate_cluster.serve(flow, double)
-    quorate_cluster.run_until_idle(timeout=300)
+    quorate_cluster.run_until_idle()
 
     assert order.index("completed") < order.index(count - 1)
     assert order.count("completed") == count

@@ -13,8 +13,6 @@ from tests.worker.steps.flows import double
 from tests.worker.steps.test_compensation import refuse
 from tests.worker.steps.trail import settle, started, statuses
 
-pytestmark = pytest.mark.slow
-
 
 async def destroy(context):
     await context.step("destroy", double.using(delay=20), 1)
@@ -158,6 +156,7 @@ def test_a_retry_goes_on_past_a_failed_cleanup_that_new_code_has_removed(quorate
     assert handle.result(timeout=30) == "1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 @pytest.mark.parametrize("cancel_at", [1, 7])
 def test_a_timeout_does_not_swallow_a_cancel(quorate_cluster, cancel_at, replay):
@@ -230,7 +229,8 @@ async def locked(context, calls, name):
         await context.step("unlock", calls.append, f"unlock {name}")
 
 
-@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.slow
+@pytest.mark.parametrize("replay", [pytest.param(False, marks=pytest.mark.integration), True])
 @pytest.mark.parametrize("ending", ["fails", "returns", "breaks"])
 def test_abandoned_generators_are_closed_before_the_next_step(quorate_cluster, ending, replay):
     calls = SharedList()
@@ -258,6 +258,7 @@ def test_abandoned_generators_are_closed_before_the_next_step(quorate_cluster, e
     assert (handle.status(), handle.task()["warnings"]) == ("completed", [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_kept", [False, True])
 @pytest.mark.parametrize("status", ["completed", "failed", "cancelled"])
 def test_an_abandoned_generator_is_closed_before_the_run_ends(quorate_cluster, status, is_kept):
@@ -326,6 +327,7 @@ def test_a_generator_that_other_runs_share_stays_open(quorate_cluster):
     assert [flow.submit().result(timeout=30) for _ in range(2)] == [0, 1]
 
 
+@pytest.mark.slow
 def test_a_generator_that_fails_while_it_is_closed_gives_a_warning(quorate_cluster):
     async def pages(context):
         try:
@@ -343,6 +345,7 @@ def test_a_generator_that_fails_while_it_is_closed_gives_a_warning(quorate_clust
     assert "pages() raised StepFailed while it was closed" in warning
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("as_child", [False, True])
 def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, as_child):
     calls = SharedList()
@@ -369,7 +372,8 @@ def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, 
     assert "would fail again" not in error
 
 
-@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.slow
+@pytest.mark.parametrize("replay", [pytest.param(False, marks=pytest.mark.integration), True])
 @pytest.mark.parametrize("how", ["left", "kept", "inside", "in a branch"])
 def test_a_restart_waits_for_the_cleanup_of_a_generator(quorate_cluster, how, replay):
     calls = SharedList()
@@ -403,6 +407,7 @@ def test_a_restart_waits_for_the_cleanup_of_a_generator(quorate_cluster, how, re
     assert marks["rest#1"] == "cleanup"  # A worker of 0.5.0 would stop at a compensation.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_plain", [False, True])
 def test_a_restart_warns_of_the_cleanup_around_it(quorate_cluster, is_plain):
     calls = SharedList()
@@ -425,6 +430,7 @@ def test_a_restart_warns_of_the_cleanup_around_it(quorate_cluster, is_plain):
     assert (calls, "has skipped the cleanup 'log out'" in warning) == ([1], True)
 
 
+@pytest.mark.slow
 def test_the_generator_of_a_branch_is_closed_before_the_one_around_it(quorate_cluster):
     calls = SharedList()
 

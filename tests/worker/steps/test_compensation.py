@@ -15,8 +15,6 @@ from tests.worker.steps import flows
 from tests.worker.steps.flows import double
 from tests.worker.steps.trail import noted, settle, started, statuses
 
-pytestmark = pytest.mark.slow
-
 
 def refuse():
     raise GiveUp("declined")
@@ -184,6 +182,7 @@ def test_a_retry_warns_if_an_alert_has_the_outcome_of_another_item(quorate_clust
     assert (alerts, warned) == ((["a", "b"], []) if remedy else (["a"], [True]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("second", "ab")
 @pytest.mark.parametrize("by", ["branch", "cancel"])
 def test_a_retry_warns_if_an_alert_gets_the_key_of_another_item(quorate_cluster, by, second):
@@ -289,6 +288,7 @@ def test_a_cancel_lets_a_compensation_finish(quorate_cluster, how):
     assert "compensation that waited for 'rest'" in handle.task()["warnings"][-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("joined_by", ["gather", "TaskGroup", "timeout"])
 def test_neither_another_branch_nor_an_outer_timeout_cuts_a_compensation(
     quorate_cluster, joined_by
@@ -323,6 +323,7 @@ def test_neither_another_branch_nor_an_outer_timeout_cuts_a_compensation(
     assert (handle.status(), calls) == ("failed", ["release"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["context.restart", "the cancellation of its branch"])
 def test_a_compensation_that_is_cut_gives_a_warning(quorate_cluster, cause):
     async def compensates(context):
@@ -341,6 +342,7 @@ def test_a_compensation_that_is_cut_gives_a_warning(quorate_cluster, cause):
     assert warnings == [f"{cause} has ended a compensation that waited for 'rest'"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_marked", [False, True])
 def test_a_cancelled_fallback_gets_one_warning_with_its_remedy(quorate_cluster, is_marked):
     @task("flow")
@@ -373,6 +375,7 @@ def saga(calls, work, *, is_first=False, **options):
     return flow
 
 
+@pytest.mark.slow
 def test_middleware_that_gives_up_fails_the_step(quorate_cluster):
     @middleware
     def classify(_context):
@@ -389,7 +392,11 @@ def test_middleware_that_gives_up_fails_the_step(quorate_cluster):
     assert (handle.status(), calls) == ("failed", ["hopeless"])
 
 
-@pytest.mark.parametrize(("is_first", "attempts"), [(True, 1), (False, 1), (False, 2)])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_first", "attempts"),
+    [(True, 1), (False, 1), pytest.param(False, 2, marks=pytest.mark.integration)],
+)
 def test_the_last_timeout_fails_the_step(quorate_cluster, is_first, attempts):
     calls = SharedList()
 
@@ -402,6 +409,7 @@ def test_the_last_timeout_fails_the_step(quorate_cluster, is_first, attempts):
     assert (handle.status(), calls) == ("failed", [*range(1, attempts + 1), "timeout"])
 
 
+@pytest.mark.slow
 def test_a_child_that_the_cluster_rejects_fails_only_its_step(quorate_cluster):
     def work(context):
         children = [double, double, double.using(priority="urgent"), double]
@@ -414,6 +422,7 @@ def test_a_child_that_the_cluster_rejects_fails_only_its_step(quorate_cluster):
     assert "priority" in calls[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "error"), [("cancel", "cancelled"), ("ttl", "OSError: offline")])
 def test_the_backoff_of_the_first_step_does_not_skip_the_compensation(quorate_cluster, how, error):
     calls = SharedList()
@@ -430,6 +439,7 @@ def test_the_backoff_of_the_first_step_does_not_skip_the_compensation(quorate_cl
     assert calls == [error]
 
 
+@pytest.mark.slow
 def test_a_first_step_that_was_cut_off_is_compensated_after_a_cancel(quorate_cluster):
     def charge(context):
         BlockingClient().pause_queue("default")
@@ -447,7 +457,15 @@ def test_a_first_step_that_was_cut_off_is_compensated_after_a_cancel(quorate_clu
     assert (handle.ended(timeout=30)["status"], calls) == ("cancelled", ["cancelled"])
 
 
-@pytest.mark.parametrize(("how", "charges"), [("dies", 2), ("is slow", 2), ("hangs", 1)])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("how", "charges"),
+    [
+        ("dies", 2),
+        pytest.param("is slow", 2, marks=pytest.mark.integration),
+        pytest.param("hangs", 1, marks=pytest.mark.integration),
+    ],
+)
 def test_a_step_in_a_process_is_compensated_after_that_has_ended(
     quorate_cluster, tmp_path, how, charges
 ):

@@ -197,7 +197,6 @@ def test_the_log_says_once_that_a_change_is_lost(caplog, function, value, is_log
     assert caplog.text.count("The handler will not see that change") == is_logged
 
 
-@pytest.mark.slow
 def test_a_saga_goes_on_after_a_step_that_has_changed_its_argument(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -248,6 +247,7 @@ def test_only_a_group_is_refused_for_its_copies(quorate_cluster, monkeypatch, is
     assert ("only its own item" in (handle.task()["error"] or "")) == is_together
 
 
+@pytest.mark.slow
 def test_a_row_is_refused_until_it_is_stored():
     engine = create_engine("sqlite://")
     Base.metadata.create_all(engine)

@@ -12,8 +12,6 @@ from tests.worker.steps.flows import double, submitting_in_process
 from tests.worker.steps.test_new_code_in_retries import problems
 from tests.worker.steps.trail import begun_by_0_9_0, begun_earlier, settle, started
 
-pytestmark = pytest.mark.slow
-
 
 @task("mail")
 def mail(order: int) -> None:
@@ -52,6 +50,7 @@ def test_a_submission_after_the_last_step_is_sent_once(quorate_cluster):
     assert (handle.status(), mails()) == ("completed", 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", [0, 1])
 def test_a_replay_stops_before_it_submits(quorate_cluster, place):
     @task("flow")
@@ -67,6 +66,7 @@ def test_a_replay_stops_before_it_submits(quorate_cluster, place):
     assert (ended["status"], "has sent" in ended["error"], mails()) == ("failed", False, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("send", "named"),
     [
@@ -91,6 +91,7 @@ def test_a_signal_with_an_id_may_be_repeated(quorate_cluster):
     assert (started(quorate_cluster, flow, double).status(), len(other.steps())) == ("completed", 1)
 
 
+@pytest.mark.slow
 def test_a_handler_in_a_process_stops_too(quorate_cluster):
     error = started(quorate_cluster, submitting_in_process).task()["error"]
 
@@ -120,6 +121,7 @@ def test_a_finally_block_submits_only_when_the_workflow_ends(quorate_cluster):
     assert (started(quorate_cluster, flow, double).status(), mails()) == ("completed", 1)
 
 
+@pytest.mark.slow
 def test_a_submission_before_a_restart_is_sent_once_in_each_round(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -131,6 +133,7 @@ def test_a_submission_before_a_restart_is_sent_once_in_each_round(quorate_cluste
     assert (started(quorate_cluster, flow, double).status(), mails()) == ("completed", 2)
 
 
+@pytest.mark.slow
 def test_functions_and_middleware_may_submit(quorate_cluster):
     @middleware
     def audit(context):
@@ -149,6 +152,7 @@ def test_functions_and_middleware_may_submit(quorate_cluster):
     assert (handle.status(), mails()) == ("completed", 5)
 
 
+@pytest.mark.slow
 def test_a_task_that_reads_its_dependencies_may_submit(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -162,6 +166,7 @@ def test_a_task_that_reads_its_dependencies_may_submit(quorate_cluster):
     assert mails() == 2
 
 
+@pytest.mark.slow
 async def test_the_check_finds_a_new_submission_that_a_workflow_has_passed(quorate_cluster):
     started(quorate_cluster, mailing(None))
 
@@ -170,6 +175,7 @@ async def test_the_check_finds_a_new_submission_that_a_workflow_has_passed(quora
     assert ("the task 'mail' outside a step" in found["stops"], mails()) == (True, 0)
 
 
+@pytest.mark.slow
 def test_a_workflow_of_the_last_release_submits_as_before(quorate_cluster):
     handle = begun_by_0_9_0(flow := mailing(0))
     quorate_cluster.serve(flow, double)
@@ -178,6 +184,7 @@ def test_a_workflow_of_the_last_release_submits_as_before(quorate_cluster):
     assert (handle.status(), mails()) == ("completed", 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_plain", "status", "count"), [(False, "failed", 1), (True, "completed", 3)]
 )
@@ -198,6 +205,7 @@ def test_calling_a_task_counts_but_calling_its_function_does_not(
     assert ("handler.function(…)" in (ended["error"] or "")) != is_plain
 
 
+@pytest.mark.slow
 def test_a_task_may_be_called_with_the_context_in_a_step_and_last(quorate_cluster):
     @task("part")
     async def part(context) -> None:
@@ -212,6 +220,7 @@ def test_a_task_may_be_called_with_the_context_in_a_step_and_last(quorate_cluste
     assert started(quorate_cluster, flow, double).status() == "completed"
 
 
+@pytest.mark.slow
 def test_a_workflow_of_0_10_0_may_go_on_calling_a_task(quorate_cluster):
     flow = mailing(0, lambda: asyncio.to_thread(mail, 7))
 

@@ -14,8 +14,6 @@ from tests.shared_list import SharedList
 from tests.worker.steps.test_compensation import refuse
 from tests.worker.steps.trail import begun_by_0_9_0, settle, started, statuses
 
-pytestmark = pytest.mark.slow
-
 
 def slow_payment(calls):
     """A child that takes a minute, and ten seconds to undo its work when it is cancelled."""
@@ -57,7 +55,8 @@ async def nested(first, second):
     await asyncio.gather(first, in_group(second))
 
 
-@pytest.mark.parametrize("replay", [False, True])
+@pytest.mark.slow
+@pytest.mark.parametrize("replay", [False, pytest.param(True, marks=pytest.mark.integration)])
 @pytest.mark.parametrize("join", [asyncio.gather, in_group, nested])
 def test_the_other_branch_compensates_once_its_child_has_stopped(quorate_cluster, join, replay):
     calls = SharedList()
@@ -81,6 +80,7 @@ def test_the_other_branch_compensates_once_its_child_has_stopped(quorate_cluster
     assert "step 'pay flight#1' failed" in first["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "runs"), [(GiveUp, 1), (KeyError, 3)])
 def test_an_own_error_cancels_branches_only_when_it_is_final(quorate_cluster, error, runs):
     calls = SharedList()
@@ -159,6 +159,7 @@ def test_a_task_that_uses_no_steps_outlives_the_failure(quorate_cluster):
     assert (handle.status(), housekeeping[-1].done()) == ("failed", False)
 
 
+@pytest.mark.slow
 def test_code_that_fails_before_its_saved_steps_compensates_nothing(quorate_cluster):
     calls, bugs = SharedList(), []
 
@@ -186,6 +187,7 @@ def test_code_that_fails_before_its_saved_steps_compensates_nothing(quorate_clus
     assert (handle.status(), calls) == ("failed", ["reserve hotel"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("join", [asyncio.gather, in_group])
 def test_the_children_of_all_branches_stop_before_any_compensation(quorate_cluster, join):
     calls = SharedList()
@@ -292,6 +294,7 @@ def refunding(stop, calls, *, is_async=False):
     return flow
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("stop", [lose_race, cancel_branch])
 def test_a_compensation_waits_for_the_thread_of_a_stopped_step(quorate_cluster, stop, is_async):
@@ -303,6 +306,7 @@ def test_a_compensation_waits_for_the_thread_of_a_stopped_step(quorate_cluster, 
     assert not ended.get("warnings")
 
 
+@pytest.mark.slow
 def test_a_workflow_of_the_last_release_warns_that_it_overtakes_such_a_thread(quorate_cluster):
     flow = refunding(lose_race, [])
     handle = begun_by_0_9_0(flow)
@@ -313,6 +317,7 @@ def test_a_workflow_of_the_last_release_warns_that_it_overtakes_such_a_thread(qu
     assert "the compensation 'refund' began while the function of 'charge' still ran" in warning
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["the cancellation of its branch", "the end of the handler"])
 def test_a_compensation_that_is_cut_at_a_lock_gives_a_warning(quorate_cluster, cause):
     async def compensates(context):
@@ -336,6 +341,7 @@ def test_a_compensation_that_is_cut_at_a_lock_gives_a_warning(quorate_cluster, c
     ]
 
 
+@pytest.mark.slow
 def test_a_thread_that_an_except_block_starts_gives_a_warning(quorate_cluster):
     @task("flow")
     def flow(context):
@@ -350,6 +356,7 @@ def test_a_thread_that_an_except_block_starts_gives_a_warning(quorate_cluster):
     assert "with context.compensating():" in warning
 
 
+@pytest.mark.slow
 def test_a_branch_compensates_if_a_helper_starts_it_after_another_error(quorate_cluster):
     async def release(context):
         await context.step("release", int)
@@ -369,6 +376,7 @@ def test_a_branch_compensates_if_a_helper_starts_it_after_another_error(quorate_
     assert "compensates" in started(quorate_cluster, flow).steps()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_sibling", [False, True])
 def test_a_timeout_around_a_group_that_has_failed_raises_its_error(quorate_cluster, has_sibling):
     async def wait(step):

@@ -20,7 +20,6 @@ from tests.worker.steps.flows import double
 from tests.worker.steps.trail import settle, started
 
 
-@pytest.mark.slow
 def test_each_step_has_all_the_attempts(quorate_cluster):
     attempts, keys, undone = [], Counter(), []
 
@@ -56,7 +55,6 @@ def test_a_snooze_in_a_function_uses_no_attempt(quorate_cluster):
     assert started(quorate_cluster, flow).result(timeout=30) == 3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("error", [OSError, GiveUp])
 def test_functions_beside_a_failing_one_are_saved_and_do_not_run_again(quorate_cluster, error):
     calls = SharedList()
@@ -81,7 +79,6 @@ def test_functions_beside_a_failing_one_are_saved_and_do_not_run_again(quorate_c
     assert (handle.ended(timeout=30)["status"], calls) == ("completed", ["bad", "good", "bad"])
 
 
-@pytest.mark.slow
 def test_a_retry_does_not_resume_behind_a_compensation(quorate_cluster):
     calls, keys = SharedList(), set()
 

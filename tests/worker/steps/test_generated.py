@@ -9,6 +9,7 @@ import random
 import pytest
 
 from quorate import GiveUp, RequestRefused, Step, StepFailed, TaskEnded, task
+from tests.seeds import SEED
 from tests.worker.steps.flows import double
 
 WORKFLOWS = 12
@@ -54,7 +55,8 @@ async def outcome(value):
     "seed",
     [
         pytest.param(0, marks=pytest.mark.slow),
-        *(pytest.param(n, marks=pytest.mark.search) for n in range(1, 30)),
+        *(pytest.param(n, marks=pytest.mark.integration) for n in (1, 2, 4)),
+        *(pytest.param(SEED + n, marks=pytest.mark.search) for n in range(4, 30)),
     ],
 )
 def test_replays_agree_and_every_workflow_ends(quorate_cluster, seed):

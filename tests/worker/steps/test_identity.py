@@ -151,7 +151,6 @@ def reordering(second, charged, **options):
     return flow
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("second", ["badc", "cdab", "cadb", "acdb"])
 def test_a_loop_that_goes_on_in_another_order_charges_nobody_twice(quorate_cluster, second):
     charged = SharedList()
@@ -177,7 +176,6 @@ def test_steps_that_match_by_inputs_may_come_in_any_order(quorate_cluster, modes
     assert (handle.ended(timeout=30)["warnings"], "".join(charged)) == ([], "abcd")
 
 
-@pytest.mark.slow
 def test_the_key_of_a_step_that_matches_by_inputs_follows_its_item(quorate_cluster):
     bank = {}
 
@@ -196,7 +194,6 @@ def test_the_key_of_a_step_that_matches_by_inputs_follows_its_item(quorate_clust
     assert sorted(bank.values()) == [1.5, 2.5, 2.5]
 
 
-@pytest.mark.slow
 def test_steps_that_match_by_number_ignore_their_inputs(quorate_cluster):
     handle = started(quorate_cluster, reordering("bacd", [], match_steps="number"))
 
@@ -261,7 +258,6 @@ async def changes_a_kind_once(context):
     await (context.sleep("a", 0) if context.deliveries == 2 else context.step("a", int))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "error"),
     [

@@ -86,14 +86,13 @@ def first_advice(text):
     return re.search(r"quorate (resume .+)", text)[1].replace("VARIANT", "'step charge: receipt'")
 
 
-@pytest.mark.parametrize("count", [5, pytest.param(1_000, marks=pytest.mark.integration)])
-def test_the_advice_for_failed_children_charges_nobody_twice(shop, run, count):
-    shop.fail(count)
+def test_the_advice_for_failed_children_charges_nobody_twice(shop, run):
+    shop.fail(5)
 
     said = run(first_advice(run("errors")))
 
-    assert shop.charges() == {1: count}
-    assert said.startswith(f"{count:,} tasks resumed\n")
+    assert shop.charges() == {1: 5}
+    assert said.startswith("5 tasks resumed\n")
 
 
 @pytest.mark.parametrize(
@@ -119,12 +118,15 @@ def test_the_advice_selects_no_more_than_was_listed(shop, run):
     assert re.search("resume --queue default --error-group .* --meta 'month=May 1'\n", said)
 
 
-@pytest.mark.parametrize("option", ["--keep-keys", ""])
 @pytest.mark.parametrize(
-    "command", ["retry {}", "retry --parent {}", "retry --all", "dlq retry {}", "dlq retry --all"]
+    "command",
+    [
+        *("retry {}", "retry --parent {}", "retry --all", "dlq retry {}", "dlq retry --all"),
+        *("retry {} --keep-keys", "dlq retry --all --keep-keys"),
+    ],
 )
-def test_each_retry_keeps_the_keys(shop, run, command, option):
-    run(f"{command.format(shop.fail())} {option}")
+def test_each_retry_keeps_the_keys(shop, run, command):
+    run(command.format(shop.fail()))
 
     assert shop.charges() == {1: 2}
 

@@ -11,6 +11,8 @@ from quorate import Context, GiveUp, TaskCancelled, task
 from tests.waiting import until
 from tests.worker.steps.trail import settle
 
+pytestmark = pytest.mark.slow
+
 CHARGED = "in spite of the cancel, the step 'charge#1' completed without being undone"
 
 
@@ -38,7 +40,6 @@ def test_a_charge_that_is_refunded_is_not(shop):
     assert "in spite" not in (handle.task()["error"] or "")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("by_id", [True, False])
 def test_the_cancel_of_a_billing_run_reports_its_children(shop, by_id):
     charge = charging(shop)
@@ -68,7 +69,6 @@ def test_the_cancel_of_a_billing_run_reports_its_children(shop, by_id):
     assert [each["error"] for each in found] == [CHARGED] * 2
 
 
-@pytest.mark.slow
 def test_a_failed_refund_under_a_cancelled_parent_is_listed_and_finished(shop):
     refunds = []
 

@@ -25,6 +25,7 @@ def limited(cluster, *handlers, **settings):
     cluster.serve(*handlers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_workflow_holds_no_worker_while_it_waits_for_its_limit(quorate_cluster, is_async):
     calls = SharedList()
@@ -53,6 +54,7 @@ def test_a_workflow_holds_no_worker_while_it_waits_for_its_limit(quorate_cluster
     assert (handle.status(), calls) == ("completed", [0, 1])
 
 
+@pytest.mark.slow
 @sources_only
 def test_a_worker_that_learns_of_a_start_too_late_asks_again(quorate_cluster, monkeypatch):
     calls = SharedList()

@@ -13,6 +13,8 @@ from quorate import BlockingClient, task
 from tests.manual.pages import ROOT, block, code
 from tests.worker.steps.trail import settle
 
+pytestmark = pytest.mark.slow
+
 CHILDREN = "docs/workflows/children.md"
 FAILURES = "docs/workflows/failures.md"
 PAGES = [
@@ -77,7 +79,6 @@ def page(monkeypatch):
     return module
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("order_id", "status", "last"),
     [
@@ -99,7 +100,6 @@ def test_an_order_is_shipped_or_released(quorate_cluster, page, order_id, status
     assert (handle.status(), page.calls) == (status, ["reserve", last])
 
 
-@pytest.mark.slow
 async def test_the_tests_of_the_approval_pass(quorate_cluster, page):
     await page.test_an_expense_is_approved()
     page.test_the_manager_has_six_days(quorate_cluster)
@@ -123,7 +123,6 @@ def test_watching_a_parent_ends_with_the_counts_of_the_page(quorate_cluster, pag
     assert f"\n{capsys.readouterr().out.splitlines()[-1]}\n" in (ROOT / CHILDREN).read_text()
 
 
-@pytest.mark.slow
 def test_the_hotel_is_released_if_the_flight_cannot_be_paid(quorate_cluster, page):
     quorate_cluster.serve(page, replay=True)
     handle = page.book_trip.submit(7)
@@ -134,7 +133,6 @@ def test_the_hotel_is_released_if_the_flight_cannot_be_paid(quorate_cluster, pag
     assert page.calls[3:] == ["release flight", "release hotel", "log_out"]
 
 
-@pytest.mark.slow
 def test_the_agent_streams_each_answer_once(quorate_cluster, page):
     quorate_cluster.serve(page)
 
@@ -147,7 +145,6 @@ def test_the_agent_streams_each_answer_once(quorate_cluster, page):
     assert "".join(handle.output()) == "re: are: b"
 
 
-@pytest.mark.slow
 def test_the_agent_keeps_its_last_messages_when_it_restarts(quorate_cluster, page):
     handle = page.chat.submit("ann")
     for number in range(51):
@@ -159,7 +156,6 @@ def test_the_agent_keeps_its_last_messages_when_it_restarts(quorate_cluster, pag
     assert handle.result(timeout=30)[::2] == [str(number) for number in range(40, 51)]
 
 
-@pytest.mark.slow
 def test_the_replies_to_one_ticket_reach_one_task(quorate_cluster, page):
     quorate_cluster.serve(page, replay=True)
 
@@ -171,7 +167,6 @@ def test_the_replies_to_one_ticket_reach_one_task(quorate_cluster, page):
     assert BlockingClient().handle(task_id).result(timeout=30) == ["a", "b", "c"]
 
 
-@pytest.mark.slow
 def test_a_flood_of_replies_is_divided_among_tasks(quorate_cluster, page):
     for number in range(101):
         page.on_reply(7, str(number))
@@ -183,7 +178,6 @@ def test_a_flood_of_replies_is_divided_among_tasks(quorate_cluster, page):
     assert [len(each.result) for each in tasks] == [100, 1]
 
 
-@pytest.mark.slow
 def test_a_failed_count_and_its_total_can_be_retried_days_later(quorate_cluster, page):
     broken = task("pages.count", max_attempts=1)(lambda page: {"a b": 2}[page])
     quorate_cluster.serve(broken, page.total, slots=1)  # The first count ends before the failure.
@@ -199,7 +193,6 @@ def test_a_failed_count_and_its_total_can_be_retried_days_later(quorate_cluster,
     assert total.result(timeout=30) == 3
 
 
-@pytest.mark.slow
 def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_cluster, page):
     quorate_cluster.serve(page)
     collecting, labelling = page.collect.submit(DECLINED), page.label.submit(7, {})
@@ -210,7 +203,6 @@ def test_a_charge_has_ten_attempts_and_an_alert_is_no_compensation(quorate_clust
     assert (page.calls, labelling.steps()[0].get("compensates")) == (["alert"], None)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "arguments", "signals", "result", "calls"),
     [
@@ -253,7 +245,6 @@ async def test_an_example_of_the_reference_runs(page, *, name, argument, result,
     assert page.calls == calls.split()
 
 
-@pytest.mark.slow
 def test_a_cancel_stops_the_fallback(quorate_cluster, page):
     quorate_cluster.serve(page)
     handle = page.renew.submit(DECLINED)
@@ -280,7 +271,6 @@ def test_a_result_is_printed_as_the_page_shows(quorate_cluster, page, capsys, pa
     assert capsys.readouterr().out == code(path, "text")[0]
 
 
-@pytest.mark.slow
 def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page, capsys):
     quorate_cluster.serve(page)
     submitting, _, printing = block(FAILURES, "print(").partition("\n")
@@ -298,7 +288,6 @@ def test_a_compensated_order_begins_again_only_from_a_step(quorate_cluster, page
     assert page.calls == ["reserve", "release", "reserve"]
 
 
-@pytest.mark.slow
 def test_only_a_resume_with_new_keys_changes_the_key(quorate_cluster, page, command_line):
     quorate_cluster.serve(page)
     page.handle = page.bill.submit(DECLINED)
@@ -311,7 +300,6 @@ def test_only_a_resume_with_new_keys_changes_the_key(quorate_cluster, page, comm
         assert len(page.keys) == keys
 
 
-@pytest.mark.slow
 def test_the_advice_to_start_over_leads_to_another_key(quorate_cluster, page, command_line):
     quorate_cluster.serve(page)
     handle = page.offer.submit(7)
@@ -330,7 +318,6 @@ def test_the_advice_to_start_over_leads_to_another_key(quorate_cluster, page, co
     assert len(page.keys) == 2
 
 
-@pytest.mark.slow
 def test_the_checkout_and_the_approval_answer_their_callers(page, quorate_cluster):
     quorate_cluster.serve(page.check_out, page.decide)
     client = BlockingClient()

@@ -15,8 +15,6 @@ from tests.shared_list import SharedList
 from tests.worker.steps.flows import double
 from tests.worker.steps.trail import begun_earlier, settle, started, statuses
 
-pytestmark = pytest.mark.slow
-
 
 def refuse():
     raise GiveUp("no")
@@ -26,6 +24,7 @@ async def forever():
     await asyncio.Event().wait()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("joined_by", ["gather", "as_completed"])
 def test_a_list_that_branches_fill_has_one_order(quorate_cluster, joined_by):
     published = SharedList()
@@ -174,6 +173,7 @@ async def with_wait(step, seconds):
 LIMITS = pytest.mark.parametrize("limited", [with_wait_for, with_timeout, with_wait])
 
 
+@pytest.mark.slow
 @LIMITS
 @pytest.mark.parametrize(("seconds", "expected"), [(100, "sent"), (400, "late")])
 def test_a_timeout_of_asyncio_outlasts_a_suspension(quorate_cluster, limited, seconds, expected):
@@ -212,6 +212,7 @@ def test_a_timeout_that_is_over_when_its_block_begins_is_saved_too(quorate_clust
     assert handle.result(timeout=30) == "late"
 
 
+@pytest.mark.slow
 @LIMITS
 def test_a_function_that_asyncio_has_timed_out_does_not_run_again(quorate_cluster, limited):
     @task("flow")
@@ -308,6 +309,7 @@ def test_uncaught_timeouts_of_asyncio_use_up_the_attempts(quorate_cluster):
     assert (ended["status"], ended["attempts"]) == ("failed", 3)
 
 
+@pytest.mark.slow
 def test_a_loop_of_steps_ends_although_its_deadline_is_not_caught(quorate_cluster):
     @task("flow", max_attempts=2)
     async def flow(context):
@@ -324,6 +326,7 @@ def test_a_loop_of_steps_ends_although_its_deadline_is_not_caught(quorate_cluste
     assert handle.status() == "blocked"
 
 
+@pytest.mark.slow
 def test_a_timeout_is_kept_although_the_type_has_run_without_steps(quorate_cluster):
     @task("flow")
     async def flow(context, waits: bool = False):
@@ -338,6 +341,7 @@ def test_a_timeout_is_kept_although_the_type_has_run_without_steps(quorate_clust
     assert handle.status() == "completed"
 
 
+@pytest.mark.slow
 def test_a_timeout_that_was_saved_interrupts_a_function_of_a_later_run(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -352,6 +356,7 @@ def test_a_timeout_that_was_saved_interrupts_a_function_of_a_later_run(quorate_c
     assert handle.ended(timeout=30)["status"] == "completed"
 
 
+@pytest.mark.slow
 def test_a_timeout_keeps_its_name_if_the_steps_are_read_late(quorate_cluster):
     answers = set()
 
@@ -375,6 +380,7 @@ def test_a_timeout_keeps_its_name_if_the_steps_are_read_late(quorate_cluster):
     assert (handle.status(), answers) == ("completed", {"late"})
 
 
+@pytest.mark.slow
 def test_a_timeout_of_a_task_without_steps_is_not_delayed(quorate_cluster):
     @task("plain")
     async def plain(_context):
@@ -389,6 +395,7 @@ def test_a_timeout_of_a_task_without_steps_is_not_delayed(quorate_cluster):
     assert started(quorate_cluster, plain).result(timeout=30) < 10
 
 
+@pytest.mark.slow
 def test_the_others_wait_for_a_branch_that_does_io_before_its_step(quorate_cluster):
     orders = []
 
@@ -414,6 +421,7 @@ def test_the_others_wait_for_a_branch_that_does_io_before_its_step(quorate_clust
     assert orders == 2 * [["a", True]]
 
 
+@pytest.mark.slow
 def test_an_older_workflow_skips_a_step_that_was_removed_from_a_branch_once(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -451,6 +459,7 @@ def uses_threads(context):
         list(pool.map(lambda name: context.step(name, both.wait).result(), "ab"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "text"),
     [
@@ -469,6 +478,7 @@ def test_what_cannot_be_ordered_is_shown_on_the_task_and_logged(
     assert caplog.text.count(warning) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [False, True])
 def test_a_replay_logs_no_line_again(quorate_cluster, caplog, replay):
     @task("flow")
@@ -491,6 +501,7 @@ def test_a_replay_logs_no_line_again(quorate_cluster, caplog, replay):
     assert lines == ["start", "0", "1", "2", "inside", "end"]
 
 
+@pytest.mark.slow
 def test_a_replay_does_not_set_the_progress_back(quorate_cluster):
     reported = []
 
@@ -506,6 +517,7 @@ def test_a_replay_does_not_set_the_progress_back(quorate_cluster):
     assert reported == [0, 1, 2, 3, *reported[4:]] == sorted(reported)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 def test_a_program_gets_its_loop_back_unchanged(quorate_cluster, run):
     @task("plain")

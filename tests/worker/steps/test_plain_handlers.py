@@ -13,8 +13,10 @@ from tests.waiting import until
 from tests.worker.steps import flows
 from tests.worker.steps.trail import noted, settle, started, statuses
 
+pytestmark = pytest.mark.slow
 
-@pytest.fixture(scope="module", params=["thread", pytest.param("process", marks=pytest.mark.slow)])
+
+@pytest.fixture(scope="module", params=["thread", "process"])
 def cluster(request):
     with MemoryCluster() as cluster:
         cluster.serve(flows, slots=1, processes=request.param == "process")
@@ -80,7 +82,6 @@ def test_threads_run_branches(cluster):
     assert handle.result(timeout=30) == ["A", "B"]
 
 
-@pytest.mark.slow
 def test_a_thread_that_misses_the_suspension_gets_another_run(cluster):
     def ask(context):
         if context.deliveries == 1:

@@ -16,8 +16,6 @@ from tests.worker.steps.flows import double
 from tests.worker.steps.test_changed_code import deployed
 from tests.worker.steps.trail import begun_by_0_9_0, settle, started
 
-pytestmark = pytest.mark.slow
-
 done = SharedList()
 
 
@@ -37,6 +35,7 @@ def stop_of(handle):
     return task_["error"].split("step '")[1].partition("'")[0] if is_stop else task_["status"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [True, False])
 def test_a_replay_does_not_take_the_other_branch(quorate_cluster, is_async):
     async def on_loop(context):
@@ -53,6 +52,7 @@ def test_a_replay_does_not_take_the_other_branch(quorate_cluster, is_async):
     assert "but to 'refund#1'" in handle.task()["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [True, False])
 @pytest.mark.parametrize("end", [Context.restart, bool], ids=["restart", "return"])
 def test_a_replay_does_not_end_before_its_saved_steps(quorate_cluster, end, is_async):
@@ -103,6 +103,7 @@ def after_change(quorate_cluster, old, new, *, replay=None, **options):
     return handle
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "stop", "effects"),
     [
@@ -123,6 +124,7 @@ def test_changed_steps_stop_a_replay(quorate_cluster, old, new, stop, effects):
     assert (stop_of(handle), done) == (stop, effects.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "renamed", "effects"),
     [
@@ -168,6 +170,7 @@ def test_the_name_of_a_removed_step_cannot_be_used_again(quorate_cluster):
     assert ("says that it is gone" in handle.task()["error"], done) == (True, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replay", [3, 4])
 def test_an_older_workflow_passes_a_removed_step_by(quorate_cluster, replay):
     handle = after_change(quorate_cluster, "mail go pay", "go pay", replay=replay)
@@ -175,6 +178,7 @@ def test_an_older_workflow_passes_a_removed_step_by(quorate_cluster, replay):
     assert (stop_of(handle), done) == ("completed", ["mail", "pay"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("new", "stop"), [("b a go c", "completed"), ("b go c", "a#")])
 def test_steps_that_match_by_inputs_are_checked_at_the_end(quorate_cluster, new, stop):
     handle = started(quorate_cluster, program("a b go", match_steps="inputs"))
@@ -236,6 +240,7 @@ async def raises_itself(context):
     await context.step("charge", charge_once_lost)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("part", "from_step"), [(alerts, None), (reports, "charge"), (raises_itself, None)]
 )
@@ -289,6 +294,7 @@ def test_going_back_need_not_reach_a_later_child_that_a_person_has_cancelled(quo
     assert ("steps_changed" in (handle.task()["error"] or ""), done) == (False, ["reserve"] * 2)
 
 
+@pytest.mark.slow
 def test_a_cancel_does_not_compensate_for_a_part_of_the_saved_steps(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -306,6 +312,7 @@ def test_a_cancel_does_not_compensate_for_a_part_of_the_saved_steps(quorate_clus
     assert (stop_of(handle), done) == ("reserve#1", ["reserve"])
 
 
+@pytest.mark.slow
 def test_a_thread_gets_time_to_come_to_its_saved_step(quorate_cluster):
     has_waited = threading.Event()
 
@@ -336,6 +343,7 @@ def test_a_thread_gets_time_to_come_to_its_saved_step(quorate_cluster):
     )
 
 
+@pytest.mark.slow
 def test_a_branch_that_does_not_come_in_time_stops_the_run(quorate_cluster, monkeypatch):
     monkeypatch.setattr(patience, "MISSING_SECONDS", 0.01)
 
@@ -355,6 +363,7 @@ def test_a_branch_that_does_not_come_in_time_stops_the_run(quorate_cluster, monk
     )
 
 
+@pytest.mark.slow
 def test_an_export_replays_if_its_signal_came_before_the_first_step(
     quorate_cluster, command_line, tmp_path
 ):
@@ -369,6 +378,7 @@ def test_an_export_replays_if_its_signal_came_before_the_first_step(
     assert (handle.status(), assert_replays(file, flow)) == ("completed", None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("replay", "runs"), [(None, 51), (True, 61), (False, 1)])
 def test_a_test_replays_after_the_first_fifty_steps(quorate_cluster, monkeypatch, replay, runs):
     monkeypatch.undo()

@@ -102,7 +102,6 @@ def test_one_name_in_two_branches_fails_the_task(quorate_cluster, seconds):
     assert "branches use the step name 'same'" in handle.task()["error"]
 
 
-@pytest.mark.slow
 def test_branches_that_follow_each_other_may_share_a_name(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -183,7 +182,6 @@ def test_a_replay_sees_the_same_values_and_failures(quorate_cluster):
     assert seen == 2 * [[price("1.10"), (1,), *failure]]
 
 
-@pytest.mark.slow
 def test_changing_a_result_does_not_change_the_next_replay(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -204,7 +202,6 @@ def test_arguments_do_not_count_towards_the_limits(quorate_cluster):
     assert started(quorate_cluster, flow).result(timeout=30) == 80_000_000
 
 
-@pytest.mark.slow
 def test_timeout_and_ttl_do_not_count_a_sleep(quorate_cluster):
     @task("flow", timeout=2, ttl=2)
     async def flow(context):
@@ -231,6 +228,7 @@ def test_a_test_of_replays_finds_names_that_change(quorate_cluster):
         quorate_cluster.run_until_idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [True, False])
 def test_a_test_of_replays_finds_a_query_that_skips_all_steps(quorate_cluster, is_async):
     paid, shipped = [], []
@@ -252,6 +250,7 @@ def test_a_test_of_replays_finds_a_query_that_skips_all_steps(quorate_cluster, i
         quorate_cluster.run_until_idle()
 
 
+@pytest.mark.slow
 def test_a_replay_without_a_step_does_not_leave_a_compensation_half_done(quorate_cluster):
     refunded = []
 
@@ -273,6 +272,7 @@ def test_a_replay_without_a_step_does_not_leave_a_compensation_half_done(quorate
     assert "began to compensate with the step 'refund#1'" in handle.task()["error"]
 
 
+@pytest.mark.slow
 def test_middleware_sees_a_normal_end_or_the_exception_of_a_function(quorate_cluster):
     ends = []
 

@@ -191,6 +191,7 @@ def endless():
     return items
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "make", "reason"),
     [
@@ -248,7 +249,6 @@ def test_no_compensation_starts_in_a_context_of_a_test():
     assert not effects
 
 
-@pytest.mark.slow
 def test_an_enum_and_a_zone_decide_alike_in_each_replay(quorate_cluster):
     @task("order")
     async def order(context: Context) -> list[str]:
@@ -453,7 +453,6 @@ def test_a_worker_with_keys_encrypts_each_result_without_a_type(quorate_cluster,
     assert "4111 1111" not in json.dumps(results)
 
 
-@pytest.mark.slow
 def test_an_unset_default_is_not_validated_in_the_result_of_a_task(quorate_cluster):
     @task("contact")
     def contact() -> list[Contact]:

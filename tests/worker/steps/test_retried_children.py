@@ -13,8 +13,6 @@ from tests.waiting import until
 from tests.worker.steps.test_changed_code import deployed
 from tests.worker.steps.trail import settle, started
 
-pytestmark = pytest.mark.slow
-
 effects: list[str] = []
 keys: dict[str, set[str]] = {}
 broken: dict[str, Exception] = {}
@@ -80,7 +78,8 @@ def retried(cluster, handle, **options):
     return answer
 
 
-@pytest.mark.parametrize("depth", [0, 2])
+@pytest.mark.slow
+@pytest.mark.parametrize("depth", [0, pytest.param(2, marks=pytest.mark.integration)])
 @pytest.mark.parametrize("how", ["id", "filter", "dead letters"])
 def test_a_retry_resumes_a_failed_child(quorate_cluster, depth, how):
     broken["ship book"] = GiveUp("no van")
@@ -98,6 +97,7 @@ def test_a_retry_resumes_a_failed_child(quorate_cluster, depth, how):
     assert (handle.task()["status"], descendant(handle, depth + 1)) == ("completed", child)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [0, 2])
 def test_a_child_that_has_compensated_stops_the_retry_until_it_starts_over(quorate_cluster, depth):
     broken["pay"] = GiveUp("declined")
@@ -137,6 +137,7 @@ async def changed(context):
         await do(context, "refund")
 
 
+@pytest.mark.slow
 def test_changed_data_stop_the_retry_unseen_and_one_child_can_go_on_as_it_is(quorate_cluster):
     broken.update({"ship book": GiveUp("no van"), "ship pen": GiveUp("no van")})
     handle = started(quorate_cluster, shopping, order)
@@ -188,6 +189,7 @@ def test_a_stop_waits_for_the_other_children_and_interrupts_a_running_parent(quo
     assert "how it can start over" in handle.task()["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", ["x", "x" * 1_100_000], ids=["small", "large"])
 def test_a_worker_sends_fewer_children_if_too_many_would_resume(quorate_cluster, monkeypatch, data):
     monkeypatch.setattr(resuming, "RESUMED_MAX", 1)

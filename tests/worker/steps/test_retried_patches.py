@@ -16,6 +16,8 @@ from tests.manual.pages import block
 from tests.worker.steps.test_changed_code import answers, deployed
 from tests.worker.steps.trail import settle, started
 
+pytestmark = pytest.mark.slow
+
 DOCS = Path(__file__).parents[3] / "docs"
 
 
@@ -62,7 +64,6 @@ async def dry_answer(handle, from_step=None):
     return run.steps.added["patch:signoff"]["result"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("bad", [refusing, raising, waiting_earlier])
 async def test_a_bad_version_does_not_erase_a_wait(quorate_cluster, bad):
     handle = started(quorate_cluster, old)
@@ -79,7 +80,6 @@ async def test_a_bad_version_does_not_erase_a_wait(quorate_cluster, bad):
     assert answers(handle) == {"patch:signoff": False, "patch:later": True}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("force", [False, True])
 def test_a_cancellation_does_not_erase_a_wait(quorate_cluster, force):
     handle = started(quorate_cluster, old)
@@ -93,7 +93,6 @@ def test_a_cancellation_does_not_erase_a_wait(quorate_cluster, force):
     assert (handle.status(), answers(handle)) == ("blocked", {"patch:signoff": False})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_early", [False, True])
 @pytest.mark.parametrize(("from_step", "is_new"), [(None, False), ("pay", False), ("ask", True)])
 async def test_a_retry_forgets_only_what_follows_its_step(
@@ -113,7 +112,6 @@ async def test_a_retry_forgets_only_what_follows_its_step(
     assert handle.status() == ("blocked" if is_new else "completed")
 
 
-@pytest.mark.slow
 def test_the_runbook_retries_each_dead_letter_of_refused_starts(quorate_cluster, command_line):
     @task("flow")
     async def with_parameter(context, number: int, other: int):
@@ -141,7 +139,6 @@ def test_the_runbook_retries_each_dead_letter_of_refused_starts(quorate_cluster,
     assert [each.status() for each in handles] == ["completed", "completed", "blocked"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["approval", "signoff"])
 def test_the_guides_renamed_signal_reaches_old_and_new_workflows(quorate_cluster, name):
     @task("expenses.review")

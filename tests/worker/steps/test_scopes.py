@@ -53,6 +53,7 @@ def test_a_plain_handler_has_scopes_which_signals_and_patches_ignore(quorate_clu
     assert names(handle) == ["a/same#1", "patch:new", "signal:go#1"]
 
 
+@pytest.mark.slow
 def test_an_async_handler_without_a_context_comes_to_steps(quorate_cluster):
     @task("bare")
     async def bare(number: int) -> int:

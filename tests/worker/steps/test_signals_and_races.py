@@ -40,7 +40,6 @@ def test_a_timeout_replays_as_one_and_null_is_a_signal(quorate_cluster):
     assert handle.result(timeout=30) == ["timeout", None, 1]
 
 
-@pytest.mark.slow
 def test_an_early_signal_that_is_repeated_is_read_once(quorate_cluster):
     handle = reader.submit()
     for _ in range(2):
@@ -101,7 +100,6 @@ def test_signals_that_arrive_during_restarts_are_read_in_order(quorate_cluster):
     assert handle.result(timeout=30) == list(range(30))
 
 
-@pytest.mark.slow
 def test_an_uncaught_timeout_is_a_dead_letter_that_can_wait_again(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -118,7 +116,6 @@ def test_an_uncaught_timeout_is_a_dead_letter_that_can_wait_again(quorate_cluste
     assert handle.result(timeout=30) is True
 
 
-@pytest.mark.slow
 def test_a_signal_interrupts_the_losers_that_are_running(quorate_cluster):
     calls = []
 
@@ -147,7 +144,6 @@ def test_a_signal_interrupts_the_losers_that_are_running(quorate_cluster):
     assert (handle.result(timeout=30), calls) == ("signal:stop#1", ["begun", "stopped"])
 
 
-@pytest.mark.slow
 def test_a_race_does_not_wait_for_a_thread_that_has_lost(quorate_cluster):
     end = threading.Event()
 
@@ -163,7 +159,6 @@ def test_a_race_does_not_wait_for_a_thread_that_has_lost(quorate_cluster):
     assert handle.task()["error"] == "StepFailed: step 'slow#1' was cancelled"
 
 
-@pytest.mark.slow
 def test_each_child_can_have_its_own_deadline(quorate_cluster):
     @task("flow")
     async def flow(context):
@@ -198,7 +193,6 @@ def test_a_retry_skips_a_signal_that_does_not_fit(quorate_cluster, timeout, repl
     assert handle.result(timeout=30) == [1, 2]
 
 
-@pytest.mark.slow
 def test_a_rejected_signal_is_read_by_new_code_but_not_behind_a_compensation(quorate_cluster):
     hints = [int]
 
@@ -223,6 +217,7 @@ def test_a_rejected_signal_is_read_by_new_code_but_not_behind_a_compensation(quo
     assert handle.result(timeout=30) == "one"
 
 
+@pytest.mark.slow
 def test_all_gives_a_tuple_for_several_arguments_and_a_list_for_an_iterable(quorate_cluster):
     @task("mixed")
     async def mixed(context):

@@ -8,6 +8,8 @@ import pytest
 from quorate import BlockingClient, Context, TaskCancelled, task
 from quorate.worker.steps.running import staying
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def begin(quorate_cluster, monkeypatch):

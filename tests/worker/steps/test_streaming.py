@@ -33,7 +33,6 @@ def test_only_the_values_of_a_step_that_runs_again_are_replaced(quorate_cluster,
     assert notices == [2, "restart"]
 
 
-@pytest.mark.slow
 def test_a_restart_keeps_the_output_and_a_replay_adds_none(quorate_cluster):
     @task("counts")
     async def counts(context: Context) -> None:
@@ -69,6 +68,7 @@ def test_a_reader_is_not_told_to_discard_values_that_it_has_missed():
     assert [received.rewind(5), received.rewind(9), received.rewind(1)] == [3, 1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quorate_cluster")
 def test_watch_yields_when_only_the_steps_change():
     handle = streaming.agent.submit()

@@ -89,6 +89,7 @@ def test_a_replay_stops_if_the_task_would_get_other_arguments(quorate_cluster):
     assert "steps_changed" in handle.task()["error"]
 
 
+@pytest.mark.slow
 def test_the_task_may_be_renamed(quorate_cluster):
     def order_with(handler):
         @task("order")

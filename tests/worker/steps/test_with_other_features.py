@@ -14,6 +14,8 @@ from quorate.cluster.settings import ReplicaSettings
 from tests.waiting import until
 from tests.worker.steps.trail import settle, started
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def client(quorate_cluster):
@@ -43,7 +45,6 @@ def stubborn(quorate_cluster):  # noqa: ARG001 - The handler must end before the
     stubborn.may_end.set()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("unique", ["unfinished", 3_600])
 def test_a_workflow_that_is_being_cancelled_has_no_duplicates(quorate_cluster, unique):
     @task("flow")
@@ -74,8 +75,7 @@ def test_a_plain_task_that_is_being_cancelled_has_no_duplicates(quorate_cluster,
     assert stubborn.handler.using(unique="unfinished").submit().id != dying.id
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("depth", [1, 2])
+@pytest.mark.parametrize("depth", [pytest.param(1, marks=pytest.mark.integration), 2])
 @pytest.mark.parametrize("end", ["cancel", "cancel-running", "force", "delete", "return", "fail"])
 def test_a_key_is_held_until_all_descendants_have_stopped(
     quorate_cluster, client, stubborn, end, depth
@@ -119,7 +119,6 @@ def test_a_key_is_held_until_all_descendants_have_stopped(
     assert second.result(timeout=30) is True
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["children", "functions"])
 def test_twenty_results_just_below_the_size_of_large_ones_fit(quorate_cluster, kind):
     def text() -> str:
@@ -141,7 +140,6 @@ def small_disk(monkeypatch):
     monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("small_disk")
 def test_a_workflow_gets_the_results_of_its_children_although_they_fill_the_disk(quorate_cluster):
     sizes = []
@@ -215,7 +213,6 @@ def test_a_retry_from_a_step_names_the_signals_that_it_reuses(article):
     assert article.result(timeout=30) == [2, "ann"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("approval", ["ann", 5])
 def test_a_retry_that_discards_signals_waits_for_a_new_approval(quorate_cluster, article, approval):
     article.signal("approved", approval)

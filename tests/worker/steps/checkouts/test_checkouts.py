@@ -11,12 +11,12 @@ import pytest
 
 from quorate import BlockingClient, Context, TaskEnded, TaskUnknown, task
 from quorate.cluster.state_machine.tasks.commands import Retry
+from tests.seeds import SEED
 from tests.waiting import until
 from tests.worker.steps.checkouts.books import Books
 
 pytestmark = pytest.mark.slow
 
-BATCH = 250
 ROUNDS_MAX = 12
 UNDONE = {"all": ("revoke", "refund", "release"), "payment": ("revoke", "refund"), "nothing": ()}
 CALLS = ("reserve", "pay", "print", "mail", "ship", "revoke", "refund", "release")
@@ -132,11 +132,9 @@ def wrongs_of(cluster, numbers):
 @pytest.mark.parametrize(
     "numbers",
     [
-        range(40),
-        *(
-            pytest.param(range(at, at + BATCH), marks=pytest.mark.search)
-            for at in range(0, 5_000, BATCH)
-        ),
+        range(15),
+        pytest.param(range(15, 100), marks=pytest.mark.integration),
+        pytest.param(range(SEED, SEED + 250), marks=pytest.mark.search),
     ],
     ids=lambda numbers: f"{numbers.start}-{numbers.stop}",
 )

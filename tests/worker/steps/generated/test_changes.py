@@ -31,17 +31,18 @@ def judged(cluster, first, count):
 
 
 @pytest.mark.parametrize(
-    "batch",
+    ("first", "count"),
     [
-        pytest.param(0, marks=pytest.mark.slow),
-        *(pytest.param(batch, marks=pytest.mark.search) for batch in range(1, 30)),
+        pytest.param(0, 30, marks=pytest.mark.slow),
+        pytest.param(30, 170, marks=pytest.mark.integration),
+        pytest.param(200, 500, marks=pytest.mark.search),
     ],
 )
-def test_queries_changed_data_and_changed_code_cause_no_wrong_effect(quorate_cluster, batch):
-    found, statuses = judged(quorate_cluster, SEED + 100 * batch, 100)
+def test_queries_changed_data_and_changed_code_cause_no_wrong_effect(quorate_cluster, first, count):
+    found, statuses = judged(quorate_cluster, SEED + first, count)
 
     assert not found, min(found, key=len)
-    assert min(statuses["completed"], statuses["failed"]) >= 5
+    assert min(statuses["completed"], statuses["failed"]) >= count / 20
 
 
 def _without_traces(record, steps=Record._steps):

@@ -9,9 +9,12 @@ from tests.worker.steps.generated.advice import BillingTrials
 from tests.worker.steps.generated.trials import Settings, run_trials
 
 
-@pytest.mark.slow
-def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects():
-    report = run_trials(Settings(seed=SEED, programs=14, points=1))
+@pytest.mark.parametrize(
+    "count",
+    [pytest.param(5, marks=pytest.mark.slow), pytest.param(30, marks=pytest.mark.integration)],
+)
+def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects(count):
+    report = run_trials(Settings(seed=SEED, programs=count, points=1))
 
     assert not report.failures, report.text()
 
@@ -25,7 +28,12 @@ def test_a_thousand_interrupted_workflows_have_the_right_effects(points):
 
 
 @pytest.mark.parametrize(
-    "count", [pytest.param(12, marks=pytest.mark.slow), pytest.param(300, marks=pytest.mark.search)]
+    "count",
+    [
+        pytest.param(4, marks=pytest.mark.slow),
+        pytest.param(20, marks=pytest.mark.integration),
+        pytest.param(300, marks=pytest.mark.search),
+    ],
 )
 def test_following_the_printed_advice_charges_each_customer_once(count):
     report = run_trials(Settings(seed=SEED, programs=count), kind=BillingTrials)
