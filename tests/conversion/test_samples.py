@@ -42,7 +42,7 @@ AS_DOCUMENTED = {
     # Values are "converted to the handler's annotations", and this one is a subclass of `float`.
     "extra.coordinate.Longitude": "13.4",
 }
-IN_GATE = ("alone", "model")  # The places in which the gate tries the types that begin as these do.
+# The gate tries the types that begin like this.
 TYPES_IN_GATE = ("standard.", "sqlmodel.", "pydantic.Alias", "pydantic.Secret", "extra.coordinate.")
 numbers = count()
 
@@ -87,6 +87,25 @@ def _beside_a_socket(tmp_path_factory):
     with chdir(tmp_path_factory.mktemp("samples")), socket.socket(socket.AF_UNIX) as bound:
         bound.bind("socket")
         yield
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with MemoryCluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    with BlockingClient(cluster.url) as client:
+        yield client
+
+
+def is_tried(case, way, *, is_thorough):
+    """Steps and signals are costly. They nest values as results do, so two places are enough."""
+    if way in ("step", "signal"):
+        return is_thorough and case.place.startswith(("alone", "model"))
+    return is_thorough or case.place.startswith(("alone", "model"))
 
 
 def ways_of(case):
@@ -155,23 +174,29 @@ def fault_of(case, send, caplog):
 @pytest.mark.timeout(120)
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize(
-    ("name", "places"),
+    ("name", "is_thorough"),
     [
-        *(pytest.param(n, IN_GATE, id=n) for n in SAMPLES if n.startswith(TYPES_IN_GATE)),
-        *(pytest.param(n, "", id=f"all-{n}", marks=pytest.mark.integration) for n in SAMPLES),
+        *(pytest.param(n, False, id=n) for n in SAMPLES if n.startswith(TYPES_IN_GATE)),
+        *(pytest.param(n, True, id=f"all-{n}", marks=pytest.mark.integration) for n in SAMPLES),
     ],
 )
-def test_a_value_arrives_equal_if_it_survives_pydantics_json(name, places, caplog):
-    cases = [each for each in cases_of(name) if each.place.startswith(places)]
-    ways = [(case, *way) for case in cases for way in ways_of(case).items()]
+def test_a_value_arrives_equal_if_it_survives_pydantics_json(
+    cluster, client, name, is_thorough, caplog
+):
+    ways = [
+        (case, way, handling)
+        for case in cases_of(name)
+        for way, handling in ways_of(case).items()
+        if is_tried(case, way, is_thorough=is_thorough)
+    ]
 
-    with MemoryCluster() as cluster, BlockingClient(cluster.url) as client:
-        cluster.serve(*(handler for _, _, (handler, _) in ways))
-        faults = [
-            f"{case.place}, as {way}: {fault}"
-            for case, way, (handler, send) in ways
-            if (fault := fault_of(case, partial(send, partial(client.submit, handler)), caplog))
-        ]
+    cluster.stop_workers()
+    cluster.serve(*(handler for _, _, (handler, _) in ways))
+    faults = [
+        f"{case.place}, as {way}: {fault}"
+        for case, way, (handler, send) in ways
+        if (fault := fault_of(case, partial(send, partial(client.submit, handler)), caplog))
+    ]
 
     if name in AS_DOCUMENTED:
         faults = [each for each in faults if AS_DOCUMENTED[name] not in each.partition(": ")[2]]

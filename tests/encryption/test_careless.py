@@ -18,6 +18,8 @@ from tests.encryption.judge import MARKER, VARIABLE, shows
 from tests.encryption.test_no_trace import CLEAR, TRACING, read_all
 from tests.test_sentry import SETUP
 
+pytestmark = pytest.mark.slow
+
 TOKEN = "Tk5Marker3Jd7Qs9Lm2Vc8Xb4Rf6"  # noqa: S105
 KEY_SECRET = "9f2c7be41d8a56f03c1e97b2a4d86e5f70b3c9a1e8d24f6b5a0c7e3d91f8b642"  # noqa: S105
 SECRETS = {"argument": MARKER, "token": TOKEN, "key": KEY_SECRET, "header": careless.HEADER}

@@ -16,6 +16,8 @@ from quorate.conversion.scrubbing import RunSecrets
 from quorate.worker.steps import versions
 from tests.encryption.judge import opened
 
+pytestmark = pytest.mark.slow
+
 IBAN = "DE89370400440532013000"
 BORN = date(1980, 5, 17)
 UPLOAD = "upload to s3"
@@ -83,7 +85,6 @@ def born() -> Encrypted[date]:
     return BORN
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("function", [born, lambda: born()], ids=["typed", "untyped"])  # noqa: PLW0108
 def test_the_result_of_a_step_is_masked_as_an_object(quorate_cluster, function):
     @task("flow", max_attempts=1)
@@ -95,7 +96,6 @@ def test_the_result_of_a_step_is_masked_as_an_object(quorate_cluster, function):
     assert flow.submit().ended(timeout=60)["error"].endswith("(***)]")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", [4, 5])
 def test_a_result_without_a_type_is_always_encrypted(quorate_cluster, monkeypatch, version):
     monkeypatch.setitem(versions._RULES, NEWEST_REPLAY, versions.Rules(version))
@@ -116,7 +116,6 @@ async def in_scope(context, name):
         await context.step("mail", country)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "use",
     [
@@ -142,7 +141,6 @@ def test_a_name_with_a_secret_is_refused_before_it_is_stored(quorate_cluster, cl
     assert secret not in str([ended, handle.steps(), client.task_events(handle.id)])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", [str, int])
 @pytest.mark.parametrize(("name", "status"), [("check{}", "failed"), ("item 1{}", "completed")])
 def test_a_secret_of_six_digits_is_refused_as_a_whole_number(quorate_cluster, kind, name, status):
@@ -157,7 +155,6 @@ def test_a_secret_of_six_digits_is_refused_as_a_whole_number(quorate_cluster, ki
     assert len(handle.steps()) == (status == "completed")
 
 
-@pytest.mark.slow
 def test_a_name_that_reveals_nothing_is_not_refused(quorate_cluster):
     approval = Signal[int]("approval")
 

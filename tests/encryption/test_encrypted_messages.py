@@ -4,6 +4,8 @@ import pytest
 
 from quorate import Context, Encrypted, RequestRefused, Signal, Submission, task
 
+pytestmark = pytest.mark.slow
+
 said = Signal[Encrypted[str]]("said")
 
 
@@ -12,7 +14,6 @@ async def confide(context: Context, who: Encrypted[str]) -> bool:
     return (who, await context.signal(said)) == ("mr-secret", "a-secret")
 
 
-@pytest.mark.slow
 def test_the_next_task_decrypts_its_data_and_its_message(quorate_cluster, client):
     first, second = (confide.inbox("mr-secret").send(said, "a-secret") for _ in range(2))
 

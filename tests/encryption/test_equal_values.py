@@ -9,6 +9,8 @@ from quorate.sqlalchemy import Outbox
 from tests.encryption import bank
 from tests.encryption.judge import MARKER
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def add(tmp_path, client):
@@ -29,7 +31,6 @@ def add(tmp_path, client):
     engine.dispose()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"debounce": 600, "unique_key": "account"}])
 def test_an_outbox_does_not_show_which_secrets_are_equal(add, options):
     one, other = (
@@ -39,19 +40,16 @@ def test_an_outbox_does_not_show_which_secrets_are_equal(add, options):
     assert one["data"] != other["data"]
 
 
-@pytest.mark.slow
 def test_an_outbox_keeps_the_data_of_a_repeated_key_equal(add, client):
     first = add(bank.mirror.using(idempotency_key="form").submission(MARKER))
 
     assert client.submit(bank.mirror.using(idempotency_key="form"), MARKER).id == first["id"]
 
 
-@pytest.mark.slow
 def test_an_outbox_is_delivered_without_the_key(add, use_keys):
     assert add(bank.mirror.submission(MARKER), then=use_keys)["status"] == "pending"
 
 
-@pytest.mark.slow
 def test_a_key_that_a_child_cannot_have_does_not_show_equal_secrets(quorate_cluster):
     @task("twice")
     async def twice(context: Context) -> None:

@@ -16,7 +16,8 @@ from tests.encryption.judge import MARKER, VARIABLE, shows
 from tests.test_sentry import SETUP
 from tests.waiting import until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.integration
+
 
 CLEAR = "Clear5Name8Ada3Q"  # The search must find this one.
 ADA = bank.Customer(CLEAR, MARKER)

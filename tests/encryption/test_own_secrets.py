@@ -7,6 +7,8 @@ from quorate.conversion.scrubbing import scrubbed
 from quorate.worker.kept_values import kept
 from tests.encryption.judge import KEY
 
+pytestmark = pytest.mark.slow
+
 TOKEN = "Tk5Marker3Jd7Qs9Lm2Vc8Xb4Rf6"  # noqa: S105
 
 

@@ -18,6 +18,8 @@ from quorate.conversion.scrubbing import REPORTED_BYTES_MIN, RunSecrets, scrubbe
 from tests.encryption import bank
 from tests.encryption.judge import MARKER, shows
 
+pytestmark = pytest.mark.slow
+
 ODD = 'pä\'s "w"\n/ö'
 LONG = "".join(f"{number}x" for number in range(300))
 
@@ -48,7 +50,6 @@ def with_urllib(url, headers):
     urllib.request.urlopen(urllib.request.Request(url, headers=headers))  # noqa: S310
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("get", "value"),
     [
@@ -104,7 +105,6 @@ def test_a_line_is_not_searched_for_each_of_many_values():
     assert len(searched) < 10
 
 
-@pytest.mark.slow
 def test_an_endless_stream_is_masked_in_bounded_memory():
     secrets = RunSecrets()
     secrets.add("the data")
@@ -120,7 +120,6 @@ def test_an_endless_stream_is_masked_in_bounded_memory():
     assert secrets.scrub(f"the data, row{number}") == "***, ***"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("handler", bank.FAILING, ids=lambda each: each.name)
 def test_no_failure_shows_a_secret(quorate_cluster, client, caplog, handler):
     quorate_cluster.serve(handler)

@@ -8,6 +8,8 @@ from tests.encryption import bank
 from tests.encryption.judge import KEY, MARKER, NEW_KEY, WRONG_KEY, sealed, shows
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 ADA = bank.Customer("Ada", MARKER)
 
 
@@ -18,7 +20,6 @@ def refusal_of(handle):
     return found["error"]
 
 
-@pytest.mark.slow
 def test_steps_children_and_signals_replay(quorate_cluster):
     quorate_cluster.serve(bank.transfer, bank.mirror, replay=True)
 
@@ -41,7 +42,6 @@ async def test_a_workflow_runs_with_a_context_of_a_test():
     assert await outer(Context(signals={bank.approval: [MARKER]})) == MARKER
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "message"),
     [((), "'one' is needed"), ((NEW_KEY,), "has only 'two'"), ((WRONG_KEY,), "another key")],
@@ -60,7 +60,6 @@ def test_a_worker_without_the_key_uses_no_attempt(quorate_cluster, use_keys, key
         handle.result()
 
 
-@pytest.mark.slow
 def test_a_task_that_has_failed_for_a_wrong_key_can_be_retried(quorate_cluster, use_keys):
     handle = bank.mirror.submit(MARKER)
     use_keys(WRONG_KEY)
@@ -160,7 +159,6 @@ def test_encrypted_data_is_debounced_by_key_and_by_value(quorate_cluster):
     assert by_value[0].id == by_value[1].id
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("needs", ["result", "function", "child", "signal"])
 def test_a_missing_key_starts_no_work_and_no_compensation(quorate_cluster, use_keys, needs):
     calls = []
@@ -208,7 +206,6 @@ def paying(hint, mode):
     return flow
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("mode", [None, "inputs"])
 def test_no_step_repeats_while_annotations_and_keys_change(quorate_cluster, use_keys, mode):
     paid.clear()

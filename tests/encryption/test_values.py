@@ -22,6 +22,8 @@ from quorate.worker.kept_values import Marked, kept
 from tests.encryption.bank import Customer, mirror
 from tests.encryption.judge import KEY, MARKER, NEW_KEY, opened, sealed, shows
 
+pytestmark = pytest.mark.slow
+
 T = TypeVar("T")
 Secret = Encrypted[str]
 ADA = Customer("Ada", MARKER)
@@ -296,7 +298,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
 def test_a_program_without_keys_does_not_import_cryptography(quorate_cluster, use_keys):
     use_keys()
     command = [sys.executable, "-c", PLAIN, quorate_cluster.url]

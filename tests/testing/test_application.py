@@ -5,6 +5,8 @@ import pytest
 from quorate import BlockingClient, Client, TaskFailed, middleware
 from tests.testing import shop
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def _fresh_shop():
@@ -60,7 +62,6 @@ def test_a_task_has_its_origin_whichever_client_submits_it(quorate_cluster):
     assert handle.task()["origin"] is None
 
 
-@pytest.mark.slow
 def test_a_handler_s_process_submits_to_the_test_s_cluster(quorate_cluster, free_port):
     quorate_cluster.serve(shop.in_process)
     handle = shop.in_process.submit(f"127.0.0.1:{free_port}")
@@ -98,7 +99,6 @@ def web_client(app):
     return TestClient(app)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("view", ["async", "plain"])
 def test_fastapi_with_a_loop_for_each_request(quorate_cluster, app, view):
     quorate_cluster.serve(shop.welcome)

@@ -12,6 +12,8 @@ from freezegun import freeze_time
 from quorate import BlockingClient, Client, Context, GiveUp, InvalidRequest, TaskFailed, task
 from quorate.testing.cluster import MemoryCluster
 
+pytestmark = pytest.mark.slow
+
 
 @task("greet", queue="greetings")
 async def greet(_context: Context, name: str) -> str:
@@ -55,7 +57,6 @@ def test_a_removed_task_keeps_its_large_bodies_for_the_test(quorate_cluster: Mem
     assert (submitted["data"], submitted.result) == (name, f"Hello {name}")
 
 
-@pytest.mark.slow
 def test_a_worker_may_come_later_and_another_one_too(quorate_cluster: MemoryCluster) -> None:
     with BlockingClient(quorate_cluster.url) as client:
         handle = client.submit(greet, "World")
@@ -68,7 +69,6 @@ def test_a_worker_may_come_later_and_another_one_too(quorate_cluster: MemoryClus
             refused.result(timeout=10)
 
 
-@pytest.mark.slow
 def test_a_worker_may_have_the_tags_that_a_task_requires(quorate_cluster: MemoryCluster) -> None:
     quorate_cluster.serve(greet)
     quorate_cluster.serve(greet, tags=["gpu"])
@@ -113,7 +113,6 @@ def test_each_cluster_is_a_new_one_and_leaves_nothing() -> None:
     assert set(threading.enumerate()) <= before
 
 
-@pytest.mark.slow
 def test_it_runs_while_the_time_is_frozen() -> None:
     with (
         freeze_time("2024-02-29"),

@@ -13,6 +13,7 @@ from quorate.worker.session.session import STALL_SECONDS
 
 pytestmark = pytest.mark.slow
 
+
 HOUR = 3600
 
 

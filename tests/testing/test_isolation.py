@@ -13,6 +13,8 @@ from quorate.conversion.annotations import READ_BACK_MAX
 from quorate.testing import MemoryCluster
 from tests.ports import next_port
 
+pytestmark = pytest.mark.slow
+
 OLD = "a" * 16
 RESTORED = f"{'b' * 16}_{OLD}"
 

@@ -7,6 +7,8 @@ import pytest
 from quorate import BlockingClient, Limit, Queue, Retry, task
 from quorate.testing import idleness
 
+pytestmark = pytest.mark.slow
+
 HOUR = 3600
 
 crm = Limit("crm", rate="1/hour", per="tenant")

@@ -7,6 +7,8 @@ from quorate import BlockingClient, task
 from quorate.client.outbox.relays import stop_relays
 from quorate.sqlalchemy import Outbox
 
+pytestmark = pytest.mark.slow
+
 
 @task
 def confirm(number: int) -> None: ...
@@ -53,7 +55,6 @@ def test_run_until_idle_runs_the_task_that_a_handler_commits(quorate_cluster, ad
     assert (confirmed.status, confirmed["origin"]) == ("completed", origin)
 
 
-@pytest.mark.slow
 def test_the_id_of_a_debounced_row_leads_to_the_task_of_its_tenant(quorate_cluster, add):
     @task("place")
     def place(number: int) -> str:

@@ -103,8 +103,8 @@ def test_a_run_in_a_process_may_finish_when_the_whole_service_is_stopped(
     "handler",
     [
         forking_handlers.runs_program,
-        forking_handlers.runs_program_in_process,
-        forking_handlers.runs_program_in_step,
+        pytest.param(forking_handlers.runs_program_in_process, marks=pytest.mark.integration),
+        pytest.param(forking_handlers.runs_program_in_step, marks=pytest.mark.integration),
         pytest.param(forking_handlers.runs_program_in_group, marks=pytest.mark.integration),
         pytest.param(
             forking_handlers.runs_program_that_catches_signals, marks=pytest.mark.integration
@@ -157,7 +157,13 @@ def test_a_thread_that_prints_does_not_disturb_the_exit(quorate_cluster: MemoryC
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("handler", [forking_handlers.prints, forking_handlers.prints_in_process])
+@pytest.mark.parametrize(
+    "handler",
+    [
+        pytest.param(forking_handlers.prints, marks=pytest.mark.integration),
+        forking_handlers.prints_in_process,
+    ],
+)
 def test_a_printed_line_arrives_while_the_handler_runs(
     quorate_cluster: MemoryCluster, handler: Any
 ) -> None:

@@ -225,7 +225,10 @@ async def test_a_drain_is_bounded_and_hands_the_rest_back(
 
 
 @pytest.mark.slow
-async def test_a_drain_without_a_node_warns_that_a_finished_task_may_run_again(caplog) -> None:
+async def test_a_drain_without_a_node_warns_that_a_finished_task_may_run_again(
+    caplog, monkeypatch
+) -> None:
+    monkeypatch.setattr("quorate.worker.session.session_driver.LEAVE_TIMEOUT_SECONDS", 0.1)
     begun, may_end = asyncio.Event(), asyncio.Event()
 
     @task("mail")

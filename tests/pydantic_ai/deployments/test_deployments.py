@@ -9,12 +9,14 @@ from quorate.pydantic_ai.runs import DurableAgentRun
 from quorate.pydantic_ai.usage import Spending
 from quorate.worker.steps.conditions import Deadline
 from tests.pydantic_ai.deployments import programs, trial
-from tests.suites import others_in_search
+from tests.seeds import SEED
 
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.parametrize("seeds", others_in_search(range(4), range(4, 50)))
+@pytest.mark.parametrize(
+    "seeds", [range(4), pytest.param(range(SEED, SEED + 50), marks=pytest.mark.search)]
+)
 def test_no_deployment_changes_the_past(seeds):
     for ledger in (trial.run(each).ledger for each in seeds):
         assert not ledger.faults, "\n".join(ledger.lines)

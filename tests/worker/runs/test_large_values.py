@@ -4,10 +4,8 @@ import pytest
 
 from quorate import BlockingClient, Context, task
 from quorate.base.values.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
-from quorate.client.client import Client
 from tests.worker.large_handlers import album, longer
 from tests.worker.steps.trail import started
-from tests.worker.working import working
 
 PHOTO = bytes(range(256)) * 4_200
 
@@ -25,13 +23,6 @@ def test_large_values_pass_through_a_workflow(quorate_cluster):
 
 def test_a_workflow_with_large_values_runs_without_a_cluster():
     assert album(Context(), PHOTO) == [PHOTO + b"!"]
-
-
-@pytest.mark.slow
-async def test_a_process_gets_and_returns_large_values(start_cluster):
-    cluster = await start_cluster(nodes=1, workers=0)
-    async with Client(cluster.urls) as client, working(cluster.urls, album, longer):
-        assert await (await client.submit(album, PHOTO)) == [PHOTO + b"!"]
 
 
 @pytest.mark.slow

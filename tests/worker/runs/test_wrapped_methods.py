@@ -60,7 +60,11 @@ def test_the_later_wrapper_of_another_library_stays():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "risk", ["hang.submit(); has_begun.wait()", "from quorate import Encrypted"]
+    "risk",
+    [
+        pytest.param("hang.submit(); has_begun.wait()", marks=pytest.mark.integration),
+        "from quorate import Encrypted",
+    ],
 )
 def test_a_worker_restores_both_methods_unless_a_secret_could_still_be_logged(risk):
     printed = subprocess.check_output([sys.executable, "-c", PROGRAM % risk], text=True, timeout=60)
