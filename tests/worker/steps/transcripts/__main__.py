@@ -24,19 +24,10 @@ from tests.worker.steps.transcripts.virtual_time import serialize_threads
 VERSIONS = (1, 2, 3, 4, 5)
 
 
-def _drop_former_checks():
-    """The workflows of 0.10.0 have lost these checks. In today's code, this changes nothing."""
-    matching = sys.modules["quorate.worker.steps.matching.matching"]
-    matching.Matching.missed_step = lambda _self: None
-    if hasattr(matching, "Changes"):
-        matching.Changes.add = lambda *_, **__: None
-
-
 def print_transcripts(first, last, *, is_full):
     serialize_threads()
     from tests.worker.steps.transcripts.playing import Player  # noqa: PLC0415 - After that.
 
-    _drop_former_checks()
     logging.disable()
     warnings.simplefilter("ignore")
     sys.unraisablehook = lambda _error: None  # Branches outlive their loop.

@@ -29,7 +29,10 @@ def released_digests(first, last, directory):
 
 @pytest.mark.parametrize(
     ("first", "last"),
-    [pytest.param(1, 40, marks=pytest.mark.slow), pytest.param(41, 300, marks=pytest.mark.search)],
+    [
+        pytest.param(1, 20, marks=pytest.mark.slow),
+        pytest.param(21, 300, marks=pytest.mark.integration),
+    ],
 )
 def test_generated_workflows_start_and_save_what_they_did_in_the_release(first, last, tmp_path):
     """The recording is from Python 3.11. Later ones have another `wait_for` and `TaskGroup`.
