@@ -7,6 +7,8 @@ import pytest
 from quorate import BlockingClient, task
 from tests.manual.pages import block
 
+pytestmark = pytest.mark.slow
+
 
 def echoing(hint):
     def echo(value):

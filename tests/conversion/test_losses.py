@@ -325,6 +325,7 @@ PARTS = st.recursive(
 HINTS = [Any, dict, int, float | None, list[str], dict[str, int | str], list[int] | dict, Event]
 
 
+@pytest.mark.slow
 @settings(max_examples=150)
 @given(PARTS)
 def test_a_loss_among_many_parts_is_found_like_one_among_few(part):

@@ -22,7 +22,7 @@ from quorate.conversion.values import plain
 from tests.conversion.everyday_types import EverydayTypes
 
 # Pydantic warns of values that do not have their annotated types.
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore::UserWarning")]
 
 
 @dataclasses.dataclass

@@ -85,6 +85,7 @@ def no_collection():
     gc.enable()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("no_collection")
 @pytest.mark.parametrize("name", REFUSED)
 def test_a_refusal_names_the_place_wherever_a_value_is_sent(name, quorate_cluster):

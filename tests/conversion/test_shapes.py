@@ -322,6 +322,7 @@ def generated(seed):
             continue
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32))
 def test_values_of_generated_types_arrive_equal_or_are_refused(seed):
     hint, values, has_union = generated(seed)

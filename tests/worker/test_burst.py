@@ -10,6 +10,8 @@ from quorate.base.errors import NoQuorum, QuorateError
 from tests.ports import next_port
 from tests.served_nodes import ServedNodes
 
+pytestmark = pytest.mark.slow
+
 
 @task(name="leaf")
 async def leaf(number: int) -> int:
@@ -38,7 +40,6 @@ async def burst(url, **settings):
         await Worker([leaf, tree, items], WorkerSettings(urls=url, burst=True, **settings)).run()
 
 
-@pytest.mark.slow
 async def test_it_runs_all_that_is_due_and_names_what_remains(url, caplog):
     caplog.set_level(logging.INFO)
     async with Client(url) as client:
@@ -56,7 +57,6 @@ async def test_it_runs_all_that_is_due_and_names_what_remains(url, caplog):
     assert "no task is due; remaining: 1 delayed, 1 paused" in caplog.messages
 
 
-@pytest.mark.slow
 async def test_it_fails_in_maintenance_mode(url):
     async with Client(url) as client:
         await client.begin_maintenance()
@@ -65,7 +65,6 @@ async def test_it_fails_in_maintenance_mode(url):
         await burst(url)
 
 
-@pytest.mark.slow
 async def test_it_fails_if_no_node_answers(monkeypatch):
     monkeypatch.setattr("quorate.worker.burst.PATIENCE_SECONDS", 0.1)
 
@@ -73,7 +72,6 @@ async def test_it_fails_if_no_node_answers(monkeypatch):
         await burst(f"http://127.0.0.1:{next_port()}")
 
 
-@pytest.mark.slow
 def test_the_command_refuses_to_reload(command_line):
     nowhere = f"http://127.0.0.1:{next_port()}"
     ended = command_line.run("worker", "--reload", "--url", nowhere, QUORATE_BURST="1")

@@ -9,6 +9,8 @@ import pytest
 
 from quorate import BlockingClient, Context, TaskFailed, task
 
+pytestmark = pytest.mark.slow
+
 DOUBT = "the parameter 'payload' of 'hook' gets all of the data"
 WRAPPED = {"payload": {"id": 7}}
 
@@ -50,7 +52,6 @@ def test_the_failure_shows_the_warning(quorate_cluster, client):
     assert "".join(traceback.format_exception(failed.value)).count(f"Warning: {DOUBT}") == 1
 
 
-@pytest.mark.slow
 def test_the_command_line_shows_the_warning(quorate_cluster, client, command_line):
     quorate_cluster.serve(failing)
     ended = client.submit("hook", WRAPPED).ended(timeout=60)

@@ -19,6 +19,8 @@ from quorate.testing import MemoryCluster
 from tests.waiting import until
 from tests.worker import forking_handlers
 
+pytestmark = pytest.mark.slow
+
 END_SECONDS = 30.0
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -43,7 +45,6 @@ def worker_process(url: str, *options: str) -> Iterator[subprocess.Popen[str]]:
             worker.communicate(timeout=END_SECONDS)
 
 
-@pytest.mark.slow
 def test_a_handler_may_use_a_pool_of_forked_processes(quorate_cluster: MemoryCluster) -> None:
     with (
         worker_process(quorate_cluster.url) as worker,
@@ -83,7 +84,6 @@ def until_begun(handle: BlockingHandle[Any]) -> None:
     until(lambda: handle.task()["progress"] == "begun")
 
 
-@pytest.mark.slow
 def test_a_run_in_a_process_may_finish_when_the_whole_service_is_stopped(
     quorate_cluster: MemoryCluster,
 ) -> None:
@@ -98,7 +98,6 @@ def test_a_run_in_a_process_may_finish_when_the_whole_service_is_stopped(
         assert handle.result(timeout=END_SECONDS) == "done"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "handler",
     [
@@ -128,7 +127,6 @@ def test_a_run_whose_program_is_stopped_with_the_service_is_not_charged(
         assert {each["status"] for each in handle.steps()} <= {"open"}
 
 
-@pytest.mark.slow
 def test_a_step_whose_program_alone_is_stopped_fails(quorate_cluster: MemoryCluster) -> None:
     @task("stopped", max_attempts=1)
     def stopped(context: Context) -> str:
@@ -143,7 +141,6 @@ def test_a_step_whose_program_alone_is_stopped_fails(quorate_cluster: MemoryClus
     assert stopped.submit().result(timeout=END_SECONDS) == "subprocess.CalledProcessError"
 
 
-@pytest.mark.slow
 def test_a_thread_that_prints_does_not_disturb_the_exit(quorate_cluster: MemoryCluster) -> None:
     with (
         worker_process(quorate_cluster.url, "--drain-seconds", "0.1") as worker,
@@ -156,7 +153,6 @@ def test_a_thread_that_prints_does_not_disturb_the_exit(quorate_cluster: MemoryC
         assert handle.status() == "pending"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "handler",
     [

@@ -27,6 +27,8 @@ from quorate.testing import MemoryCluster
 from tests.conftest import CommandLine
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 END_SECONDS = 30.0
 
 
@@ -57,7 +59,6 @@ def count(context: Context) -> None:
 """
 
 
-@pytest.mark.slow
 def test_a_module_that_configures_logging_hides_no_failure(
     quorate_cluster: MemoryCluster, command_line: CommandLine
 ) -> None:
@@ -183,7 +184,6 @@ atexit.register(lambda: print(client.submit("noop").status()))
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [
@@ -210,7 +210,6 @@ def test_an_exit_hook_may_submit_a_task(quorate_cluster: MemoryCluster, program:
 
 
 # HEPData/hepdata#319: workers in a directory that was deleted.
-@pytest.mark.slow
 def test_a_worker_runs_in_a_directory_that_was_deleted(
     quorate_cluster: MemoryCluster, tmp_path: Path
 ) -> None:
@@ -243,7 +242,6 @@ def package(tmp_path: Path) -> Path:
     return folder
 
 
-@pytest.mark.slow
 def test_a_file_may_be_imported_under_two_names(
     quorate_cluster: MemoryCluster, command_line: CommandLine, package: Path
 ) -> None:
@@ -299,7 +297,6 @@ def flaky(context: Context) -> int:
 """
 
 
-@pytest.mark.slow
 def test_a_retry_runs_though_the_worker_was_restarted(
     quorate_cluster: MemoryCluster, command_line: CommandLine
 ) -> None:
@@ -331,7 +328,6 @@ async def crawl(context: Context, url: str) -> None:
 """
 
 
-@pytest.mark.slow
 def test_a_handler_may_submit_itself_again_when_its_worker_stops(
     quorate_cluster: MemoryCluster, command_line: CommandLine
 ) -> None:
@@ -347,7 +343,6 @@ def test_a_handler_may_submit_itself_again_when_its_worker_stops(
     assert found == [("pending", 0)] * 2
 
 
-@pytest.mark.slow
 def test_a_pattern_of_queues_is_refused_before_any_advice(command_line: CommandLine) -> None:
     done = command_line.run("worker", "--queues", "mail,a*", "--check")
 

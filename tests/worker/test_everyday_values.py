@@ -377,6 +377,7 @@ def test_an_enumeration_may_have_values_that_json_lacks(hint: Any) -> None:
     assert handler.read(handler.bind(handler.encode([*Mixed]))) == {"it": [*Mixed]}
 
 
+@pytest.mark.slow
 def test_a_validator_may_read_the_plain_form_of_such_a_value() -> None:
     handler = handler_of(Annotated[Mixed, BeforeValidator(date.fromisoformat)])
 

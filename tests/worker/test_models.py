@@ -9,6 +9,8 @@ import pytest
 
 from quorate import Context, Encrypted, batch_task, task
 
+pytestmark = pytest.mark.slow
+
 cache = threading.local()  # As `torch.compile` has one.
 
 

@@ -10,6 +10,8 @@ from quorate import Context, Encrypted, Retry, task
 from quorate.conversion import annotations
 from tests.encryption.judge import KEY, VARIABLE
 
+pytestmark = pytest.mark.slow
+
 OPTIONS = {"retry_on": [ConnectionError], "ignore_result": True, "max_attempts": 2}
 ERRORS = {
     "listed": ConnectionResetError,
@@ -65,7 +67,6 @@ def test_only_listed_errors_are_retried_and_no_result_is_kept(quorate_cluster, h
     assert handles["return"].result() is None
 
 
-@pytest.mark.slow
 def test_steps_and_timeouts_are_retried_as_before(quorate_cluster):
     @task("flow", retry_on=())
     async def flow(context: Context):
@@ -106,7 +107,6 @@ class Score:
     note: str
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hint", "value", "as_text"),
     [

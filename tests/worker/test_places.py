@@ -11,6 +11,8 @@ from quorate import BlockingClient, Context, task
 from quorate.worker.runs.places import place_of
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def fetch(answered):
     answered.wait()
@@ -70,7 +72,6 @@ def test_a_silent_database_is_one_problem_with_its_line(quorate_cluster, client,
     assert text.startswith("blocked_slots: sync on the worker ")
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="ctypes catches the fault there")
 @pytest.mark.parametrize("process", [False, True])
 def test_a_segmentation_fault_logs_its_line(quorate_cluster, client, tmp_path, process):

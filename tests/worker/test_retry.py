@@ -218,6 +218,7 @@ def test_raise_if_cancelled_raises_what_an_async_handler_gets():
         context.raise_if_cancelled()
 
 
+@pytest.mark.slow
 def test_progress_that_looks_like_a_checkpoint_is_not_taken_for_one():
     written = Progress(value={"checkpoint": 3}).serialize()
 

@@ -16,6 +16,8 @@ from quorate.testing.cluster import MemoryCluster
 from quorate.worker.loading.handlers import load_handlers
 from quorate.worker.schedules import schedules_of
 
+pytestmark = pytest.mark.slow
+
 
 @task("tell.moment")
 async def tell_moment(context: Context) -> datetime | None:
@@ -27,7 +29,6 @@ def tell_moment_in_process(context: Context) -> datetime | None:
     return context.scheduled_for
 
 
-@pytest.mark.slow
 def test_a_handler_learns_the_moment(quorate_cluster: MemoryCluster) -> None:
     quorate_cluster.serve(tell_moment, tell_moment_in_process)
     with BlockingClient(quorate_cluster.url) as client:

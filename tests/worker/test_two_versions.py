@@ -24,6 +24,8 @@ from quorate.worker.runs import failed_starts
 from tests.waiting import wait_until
 from tests.worker.working import working
 
+pytestmark = pytest.mark.slow
+
 MISSING_NAME = "greet: missing a required (keyword-only )?argument: 'name'"  # As Python words it.
 OLD = """
 from quorate import Context, task
@@ -105,7 +107,6 @@ async def test_an_old_call_means_the_same_to_a_new_worker(
         assert await handle.result(timeout=10) == "Hello World"
 
 
-@pytest.mark.slow
 async def test_a_call_with_a_new_argument_waits_for_a_worker_that_knows_it(
     url: str, client: Client, load: Load
 ) -> None:
@@ -120,7 +121,6 @@ async def test_a_call_with_a_new_argument_waits_for_a_worker_that_knows_it(
     assert result == "Good morning World"
 
 
-@pytest.mark.slow
 async def test_a_call_that_the_new_version_has_no_parameter_for_runs_on_an_old_worker(
     url: str, client: Client, load: Load
 ) -> None:
@@ -192,7 +192,6 @@ async def test_a_handler_that_refuses_its_data_itself_fails_for_good(
             await handle.result(timeout=10)
 
 
-@pytest.mark.slow
 async def test_a_process_that_imports_a_newer_version_is_no_failed_attempt(
     url: str, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

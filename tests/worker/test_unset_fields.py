@@ -18,6 +18,8 @@ from tests.worker import patch_handlers as handlers
 from tests.worker.patch_handlers import Address, Patch, rename
 from tests.worker.working import working
 
+pytestmark = pytest.mark.slow
+
 KINDS = pytest.mark.parametrize(
     "kind", ["on_thread", "on_loop", "in_process", "encrypted", "in_batch"]
 )
@@ -48,7 +50,6 @@ def arrived(hint, value):
     return returns.read_result(plain(returns.result_form(value)), returns.unset_text(value))
 
 
-@pytest.mark.slow
 @KINDS
 def test_a_handle_a_parent_and_a_test_get_the_fields_unset(quorate_cluster, kind):
     child = getattr(handlers, kind)
@@ -65,7 +66,6 @@ def test_a_parent_without_a_cluster_gets_the_fields_unset(kind):
     assert parent_of(getattr(handlers, kind))(Context()) == GIVEN
 
 
-@pytest.mark.slow
 def test_a_reader_of_json_and_a_callback_get_all_fields(quorate_cluster):
     @task("callback")
     def callback(data: dict) -> dict:
@@ -80,7 +80,6 @@ def test_a_reader_of_json_and_a_callback_get_all_fields(quorate_cluster):
     assert handle.task()["result"] == quorate_cluster.submitted(callback)[0].result == whole
 
 
-@pytest.mark.slow
 def test_the_marks_of_an_encrypted_result_show_no_key(quorate_cluster):
     quorate_cluster.serve(handlers.encrypted)
 
@@ -122,7 +121,6 @@ async def test_small_and_large_results_keep_them_after_a_restart(start_cluster):
     assert given(after[1]) == [{}, {"name": "x" * 100}, {"name": "x" * 100}] * 3_000
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("unset", ["", "é", 1, "a b"])
 @pytest.mark.usefixtures("quorate_cluster")
 def test_a_node_refuses_an_invalid_text(unset):

@@ -18,6 +18,8 @@ from quorate.worker.webhooks import DeliveryFailed
 from tests.worker.steps.trail import started
 from tests.worker.webhook_receiver import receiving
 
+pytestmark = pytest.mark.slow
+
 OLD, NEW = (f"whsec_{base64.b64encode(key).decode()}" for key in (b"\xfe" * 24, b"n" * 64))
 
 
@@ -45,7 +47,6 @@ def assert_nothing_leaks(stored):
     assert not [text for text in ("hidden", "127.0.0.1", OLD[6:]) if text in json.dumps(stored)]
 
 
-@pytest.mark.slow
 def test_each_secret_verifies_a_delivery(deliver, receiver):
     stored = deliver({"data": "Grüße 😀", "file": b"\0"}, secrets=[OLD, NEW.rstrip("=") + "\n"])
 
@@ -60,7 +61,6 @@ def test_each_secret_verifies_a_delivery(deliver, receiver):
         Webhook(b"another secret").verify(body, headers)
 
 
-@pytest.mark.slow
 def test_a_child_has_the_time_of_its_submission_in_each_attempt(quorate_cluster, receiver):
     hook, receiver.answers = webhook("hooks.child", url=receiver.url, secrets=[OLD]), [500]
 
@@ -78,7 +78,6 @@ def test_a_child_has_the_time_of_its_submission_in_each_attempt(quorate_cluster,
 
 
 # Python 3.15 warns when it formats a traceback of code that `runpy` has run.
-@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Module globals is missing a __spec__.loader")
 def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, tmp_path, capsys):
     page = (Path(__file__).parents[2] / "docs/guide/webhooks.md").read_text()
@@ -97,7 +96,6 @@ def test_the_examples_of_the_manual_run(quorate_cluster, receiver, monkeypatch, 
     assert f"```text\n{capsys.readouterr().out}```" in page
 
 
-@pytest.mark.slow
 def test_one_message_is_tried_twelve_times_in_two_to_three_days(deliver, receiver):
     receiver.answers = [500] * 13
 
@@ -109,7 +107,6 @@ def test_one_message_is_tried_twelve_times_in_two_to_three_days(deliver, receive
     assert len({(body, headers["webhook-id"]) for body, headers in receiver.requests}) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "requests", "error"),
     [
@@ -150,7 +147,6 @@ async def test_a_success_counts_despite_unusual_headers_or_an_unreadable_body(re
     assert len(receiver.requests) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("asked", "hours"),
     [
@@ -198,7 +194,6 @@ def test_a_refused_connection_is_explained(deliver, receiver):
     assert_nothing_leaks(stored)
 
 
-@pytest.mark.slow
 def test_an_unknown_certificate_is_refused(deliver, receiver):
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     trustme.CA().issue_cert("127.0.0.1").configure_cert(tls)
@@ -221,7 +216,6 @@ async def test_a_silent_receiver_fails_the_attempt(receiver, monkeypatch):
     assert caught.value.__context__ is None
 
 
-@pytest.mark.slow
 async def test_the_option_timeout_replaces_the_usual_one(deliver, receiver, monkeypatch):
     monkeypatch.setattr(webhooks, "RESPONSE_SECONDS", 0)
 
@@ -247,7 +241,6 @@ def sent_ids(receiver):
     return [(json.loads(body)["data"], each["webhook-id"]) for body, each in receiver.requests]
 
 
-@pytest.mark.slow
 def test_each_call_of_a_run_has_an_id_that_its_retry_repeats(quorate_cluster, receiver):
     hook = webhook("hook", url=receiver.url, secrets=[OLD])
 
@@ -266,7 +259,6 @@ def test_each_call_of_a_run_has_an_id_that_its_retry_repeats(quorate_cluster, re
     assert sorted(sent[:4]) == sorted(sent[4:])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_in_step", [False, True])
 def test_a_retry_that_begins_with_another_call_gives_it_another_id(
     quorate_cluster, receiver, is_in_step
@@ -304,7 +296,6 @@ def test_a_call_between_steps_stops_the_workflow(quorate_cluster, receiver):
     assert ("the webhook 'hook' outside a step" in error, len(receiver.requests)) == (True, 1)
 
 
-@pytest.mark.slow
 def test_the_steps_of_a_workflow_send_ids_of_their_own(quorate_cluster, receiver):
     hook = webhook("hook", url=receiver.url, secrets=[OLD])
     receiver.answers = [204, 500]
@@ -322,7 +313,6 @@ def test_the_steps_of_a_workflow_send_ids_of_their_own(quorate_cluster, receiver
     assert first != second == its_retry
 
 
-@pytest.mark.slow
 def test_the_retries_after_a_retry_after_keep_their_jitter(quorate_cluster, receiver):
     receiver.answers = [b"HTTP/1.1 429 Slow down\r\nretry-after: 3000\r\n\r\n"] * 20
     quorate_cluster.serve(hook := webhook("hook", url=receiver.url, secrets=[OLD]))

@@ -9,6 +9,8 @@ import pytest
 
 from quorate import TaskFailed
 
+pytestmark = pytest.mark.slow
+
 GPU = """
 import threading
 from contextvars import ContextVar

@@ -11,6 +11,8 @@ from quorate.gateway.access.tokens import digest_of, format_token, new_token, to
 from quorate.testing.cluster import MemoryCluster
 from tests.ports import next_port
 
+pytestmark = pytest.mark.slow
+
 
 def limited():
     return task("sync", limits=[Limit("crm", concurrency=1)])(lambda: None)

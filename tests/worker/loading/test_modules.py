@@ -11,6 +11,8 @@ from quorate.base.errors import ConfigurationError
 from quorate.worker.loading.handlers import load_handlers, surroundings_in
 from tests.worker.loading.programs import write_program
 
+pytestmark = pytest.mark.slow
+
 BAKERY = {
     "bakery/__init__.py": "@task\ndef ovens(): pass",
     "bakery/api.py": "from . import bread\nurgent = bread.bake.using(queue='urgent')",
@@ -75,7 +77,6 @@ def test_a_wrong_name_gets_a_hint(tmp_path, name, hint):
         load_handlers([name])
 
 
-@pytest.mark.slow
 def test_a_test_serves_a_pattern_also_in_processes(quorate_cluster):
     quorate_cluster.serve("bakery.*")
 
@@ -83,7 +84,6 @@ def test_a_test_serves_a_pattern_also_in_processes(quorate_cluster):
         assert client.submit("bakery.no_init.cakes.ice").result(60) == "iced"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

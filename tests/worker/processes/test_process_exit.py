@@ -7,6 +7,8 @@ import pytest
 from quorate import BlockingClient
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 END_SECONDS = 60
 
 PROGRAM = """
@@ -29,7 +31,6 @@ async def to_thread(context):
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "type_", [pytest.param("database", marks=pytest.mark.integration), "to_thread"]
 )
@@ -66,7 +67,6 @@ def nothing(context): pass
 """
 
 
-@pytest.mark.slow
 def test_the_default_cluster_is_the_worker_s_from_import_to_exit(quorate_cluster, command_line):
     # An outbox submits its last rows at exit, and would delete what another cluster has taken.
     (command_line.directory / "shop.py").write_text(DEFAULTS_PROGRAM)

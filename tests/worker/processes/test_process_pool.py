@@ -54,6 +54,7 @@ async def processes(**limits: int) -> Any:
         await made.close()
 
 
+@pytest.mark.slow
 async def test_a_handler_runs_in_a_process_that_serves_the_next_run_too() -> None:
     async with processes() as pool:
         first = await pool.run(where, Context(), {"_data": None})
@@ -196,6 +197,7 @@ async def test_a_result_that_cannot_be_told_is_given_up() -> None:
             await pool.run(unspeakable, Context(), {"_data": None})
 
 
+@pytest.mark.slow
 async def test_a_cancelled_run_is_killed_with_all_that_it_started(tmp_path: Path) -> None:
     path = tmp_path / "pids"
 

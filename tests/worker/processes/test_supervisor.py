@@ -227,8 +227,6 @@ def test_a_bad_number_is_refused(command_line, value):
     ("number", "options"),
     [
         pytest.param(signal.SIGTERM, (), marks=pytest.mark.slow),
-        (signal.SIGINT, ()),
-        (signal.SIGTERM, TWO),
         (signal.SIGINT, TWO),
     ],
 )

@@ -124,6 +124,7 @@ STATES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("leave", "is_there"), STATES.values(), ids=STATES)
 def test_a_run_finds_nothing_that_an_earlier_one_left(quorate_cluster, leave, is_there):
     @task("stateful")
@@ -201,6 +202,7 @@ def test_only_a_handler_on_a_thread_can_ask_for_a_new_one():
         task("a", new_thread=True)(on_loop)
 
 
+@pytest.mark.slow
 def test_many_tenants_leave_few_idle_threads(quorate_cluster):
     traces = Traces()
     quorate_cluster.serve(traces.first, slots=1)
@@ -212,6 +214,7 @@ def test_many_tenants_leave_few_idle_threads(quorate_cluster):
     until(lambda: sum(each.is_alive() for each in traces.threads) == 2 + SPARE_THREADS)
 
 
+@pytest.mark.slow
 def test_each_of_many_types_keeps_a_thread(quorate_cluster):
     threads = []
     handlers = [

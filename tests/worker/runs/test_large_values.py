@@ -7,10 +7,11 @@ from quorate.base.values.constants import LARGE_BYTES_MAX, PAYLOAD_BYTES_MAX
 from tests.worker.large_handlers import album, longer
 from tests.worker.steps.trail import started
 
+pytestmark = pytest.mark.slow
+
 PHOTO = bytes(range(256)) * 4_200
 
 
-@pytest.mark.slow
 def test_large_values_pass_through_a_workflow(quorate_cluster):
     quorate_cluster.serve(album, longer)
 
@@ -25,7 +26,6 @@ def test_a_workflow_with_large_values_runs_without_a_cluster():
     assert album(Context(), PHOTO) == [PHOTO + b"!"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [PAYLOAD_BYTES_MAX - 10, 3 * PAYLOAD_BYTES_MAX])
 def test_a_function_may_return_a_large_value(quorate_cluster, size):
     calls = []
@@ -50,7 +50,6 @@ def test_a_function_may_return_a_large_value(quorate_cluster, size):
         assert client.result(handle.id, step="draw#1") == draw()
 
 
-@pytest.mark.slow
 def test_a_result_over_the_limit_completes_its_step_and_cannot_be_used(quorate_cluster):
     @task("flow")
     def flow(context):

@@ -22,6 +22,8 @@ from quorate import BlockingClient, Client, TaskFailed, task
 from quorate.logs import JsonFormatter, LineFormatter, TerminalFormatter
 from tests.worker.working import working
 
+pytestmark = pytest.mark.slow
+
 END_SECONDS = 60
 RUN = {"task_id": "a1", "task_type": "pay", "attempt": 2}
 
@@ -198,7 +200,6 @@ def resetting(context):
 """
 
 
-@pytest.mark.slow
 def test_the_manuals_request_id_is_in_all_lines_of_each_kind_of_handler(
     quorate_cluster, command_line
 ):
@@ -247,7 +248,6 @@ logging.root.addHandler(Table(logging.ERROR))
 """
 
 
-@pytest.mark.slow
 def test_json_lines_and_log_handlers_know_the_task_of_each_kind_of_handler(
     quorate_cluster, command_line
 ):
@@ -270,7 +270,6 @@ def test_json_lines_and_log_handlers_know_the_task_of_each_kind_of_handler(
     assert sorted(stored) == sorted(each["id"] for each in ended)
 
 
-@pytest.mark.slow
 def test_a_terminal_shows_each_task_that_ends_and_tracebacks_as_python_does(
     quorate_cluster, command_line
 ):

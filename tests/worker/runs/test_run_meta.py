@@ -10,6 +10,8 @@ import pytest
 from quorate import Context, task
 from quorate.worker.runs.run_meta import RunMeta
 
+pytestmark = pytest.mark.slow
+
 
 def write(context: Context) -> list[str]:
     with warnings.catch_warnings(record=True) as caught:

@@ -14,6 +14,8 @@ from quorate.worker.runs import waits
 from quorate.worker.tasks import task
 from tests.worker.working import working
 
+pytestmark = pytest.mark.slow
+
 
 @task("child", queue="families")
 async def child(_context: Context) -> int:

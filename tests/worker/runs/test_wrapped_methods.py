@@ -7,6 +7,8 @@ import pytest
 
 from quorate.worker.runs.wrapped_methods import WrappedMethod
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import logging, threading
 from concurrent.futures import ThreadPoolExecutor
@@ -58,7 +60,6 @@ def test_the_later_wrapper_of_another_library_stays():
         assert owner.name() == "[(own)]"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "risk",
     [
