@@ -34,7 +34,7 @@ def _late_tasks_not_erased(stack: ExitStack) -> None:
         return new._replace(extras=new.extras and with_origin_tenant(new.extras, None))
 
     def make(original: Any) -> Any:
-        return lambda state, tasks: original(state, tuple(map(without_tenant, tasks)))
+        return lambda state, tasks, *rest: original(state, tuple(map(without_tenant, tasks)), *rest)
 
     replace(stack, origins, "recorded", make)
 

@@ -46,9 +46,9 @@ skip_bug(compensations, "why_undone", "undone-goes-forward", "what was undone st
 
 
 @bug_in(compensations, "resume_obstacle", "undoing-cut-short", "a compensation ends first", "sagas")
-def _undoing_cut_short(original: Any, task: Any, start: Any, *, goes_forward: bool) -> Any:
-    goes_back = start is not None and not goes_forward
-    return None if goes_back else original(task, start, goes_forward=goes_forward)
+def _undoing_cut_short(original: Any, task: Any, start: Any, **options: Any) -> Any:
+    goes_back = start is not None and not options["goes_forward"]
+    return None if goes_back else original(task, start, **options)
 
 
 # Cancels.

@@ -71,9 +71,9 @@ def _cut_off_code_unknown(original: Any, state: Any, task: Any, *rest: Any, **kw
     "a new step ends the doubt about other code",
     profile="sagas",
 )
-def _cut_off_code_lasts(original: Any, state: Any, task: Any, run: Any) -> None:
+def _cut_off_code_lasts(original: Any, state: Any, task: Any, run: Any, **options: Any) -> None:
     before = run.other_code_was_cut_off
-    original(state, task, run)
+    original(state, task, run, **options)
     run.other_code_was_cut_off = before
 
 
