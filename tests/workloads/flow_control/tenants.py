@@ -19,6 +19,7 @@ from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.records.settings import NO_SETTINGS
 from quorate.cluster.state_machine.scheduling.commands import Offer
+from quorate.cluster.state_machine.tasks.last_attempts import sole_tail
 from tests.workloads.crowds import tagged_fleet
 
 
@@ -62,14 +63,14 @@ class TenantTurns:
             if event.kind in KEEPS_STATUS:
                 continue
             # A task whose worker was lost must run alone on a worker, so it may start out of order.
-            # Such a start still counts as its tenant's turn.
-            is_suspect = self._is_suspect(event.task_id)
+            # So may a last attempt that avoids a worker. Such a start still counts as a turn.
+            is_picky = self._is_picky(event.task_id)
             if event.kind == "leased":
                 self._passed_by.pop((task.queue, task.tenant), None)
-                if not is_suspect and event.offset > changed:
+                if not is_picky and event.offset > changed:
                     yield from self._check_start(task)
             is_waiting = event.status == "pending" and event.kind != "removed"
-            if is_waiting and task.is_free and not is_suspect:
+            if is_waiting and task.is_free and not is_picky:
                 self._waiting[task.queue, task.tenant].add(event.task_id)
             else:
                 self._leave(event.task_id, task)
@@ -87,9 +88,11 @@ class TenantTurns:
         is_free = not (has_key or task.spec.limits or may_overrun)
         self._tasks[task.id] = _Task(task.spec.queue, task.spec.tenant, is_free)
 
-    def _is_suspect(self, task_id: str) -> bool:
+    def _is_picky(self, task_id: str) -> bool:
         task = self._machine.state.task(task_id)
-        return task is not None and task.run is not None and task.run.is_suspect
+        if task is None or task.run is None:
+            return False
+        return task.run.is_suspect or sole_tail(task) is not None
 
     def _leave(self, task_id: str, task: _Task) -> None:
         key = task.queue, task.tenant
