@@ -1,58 +1,12 @@
-"""The checkers detect the simulation's planted bugs using only what a run records.
+"""For each planted bug of the core, a checker finds it in what a run records, or cannot find it.
 
 The simulation's own `Judge` can inspect the internal state of nodes. The checkers get only what
-real processes would provide: requests, events, logs and each node's view of the cluster. They must
-report no violation for the same run without the bug. No client purges queues in these runs, because
-the checkers cannot tell whether a purged task was lost before.
+real processes would provide. `simulation/test_planted_bugs.py` runs the bugs that they find.
 """
 
-from __future__ import annotations
-
-from contextlib import ExitStack
-from dataclasses import replace
-
-import pytest
-
-from quorate.chaos.checkers import CHECKERS
-from quorate.chaos.checkers.verdicts import Status
-from quorate.chaos.simulation.bugs.catalogue import bugs, plant
-from quorate.chaos.simulation.bugs.patching import replace as patch
-from quorate.chaos.simulation.invariants.raft import Judge
-from quorate.chaos.simulation.plan import draw
+from quorate.chaos.simulation.bugs.catalogue import bugs
 from quorate.chaos.simulation.profiles import core
-from quorate.chaos.simulation.runner import Simulation
-
-KNOWN = {checker.name: checker for checker in CHECKERS}
-
-# `CAUGHT` pairs each bug with the checker that finds it. Changes to the nodes' behaviour can change
-# how many seeds are needed to find a bug.
-SEEDS_MAX = 30  # Bugs that need more seeds are not in this list.
-CAUGHT = (
-    ("apply-beyond-durable", "total queue"),
-    ("clock-read-in-apply", "replicas"),
-    ("keys-lost-in-snapshots", "idempotent"),
-    ("keys-not-remembered", "idempotent"),
-    ("late-completion-accepted", "fence"),
-    ("lease-token-reused", "fence"),
-    ("parcels-of-another-term", "linearizable"),
-    ("read-from-the-round-before", "monotonic"),
-    ("refuse-what-was-forgotten", "linearizable"),
-    ("send-ahead-alone", "replicas"),
-    ("skip-the-fsync", "total queue"),
-    ("submit-ids-forgotten", "total queue"),
-    ("tear-is-kept", "total queue"),
-    ("leases-without-steps", "saved steps"),
-    ("step-keys-reused", "saved steps"),
-    ("late-children-count", "stable steps"),
-    ("children-doubled", "children and signals"),
-    ("signals-stored-twice", "children and signals"),
-    ("signals-swapped", "children and signals"),
-    ("earlier-ends-missed", "wake-up"),
-    ("expired-children-missed", "wake-up"),
-    ("deliveries-notify", "notifications"),
-    ("expiries-unreported", "notifications"),
-    ("vote-for-anyone", "replicas"),
-)
+from tests.chaos.simulation.bug_scenarios import CHECKER_OF
 
 # The simulation's `Judge` finds the bugs below, but no checker can detect them in the same run.
 # Each bug is listed with the reason. The bugs of workloads need no entry: the history of a real run
@@ -175,33 +129,8 @@ UNSEEN = {
 }
 
 
-def gather(plan, *, bug=None):
-    """Run *plan* to its end, whatever the `Judge` finds, and return the record."""
-    with plant(bug), ExitStack() as stack:
-        patch(stack, Judge, "broken", lambda _original: lambda *_args: None)
-        simulation = Simulation(plan)
-        simulation.run_quietly()
-        return simulation.evidence()
-
-
-@pytest.mark.parametrize(("bug", "name"), CAUGHT)
-@pytest.mark.search
-def test_a_checker_sees_a_planted_bug_from_outside(bug: str, name: str) -> None:
-    plans = [
-        replace(draw(seed, profile=bugs()[bug].profile), stewards=0) for seed in range(SEEDS_MAX)
-    ]
-    check = KNOWN[name].check
-
-    shown = next(
-        (plan for plan in plans if check(gather(plan, bug=bug)).status is Status.BROKEN), None
-    )
-
-    assert shown is not None
-    assert check(gather(shown)).status is not Status.BROKEN
-
-
 def test_every_bug_of_the_core_is_either_seen_or_unseen_from_outside() -> None:
-    seen = {bug for bug, _ in CAUGHT}
+    seen = CHECKER_OF.keys()
     of_core = {name for name, bug in bugs().items() if bug.profile in (None, *core.PROFILES)}
 
     assert not seen & UNSEEN.keys()

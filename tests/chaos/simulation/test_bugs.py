@@ -13,17 +13,38 @@ from quorate.chaos.simulation.campaign import seeds_until_caught
 from quorate.chaos.simulation.plan import ORDINARY, draw
 from quorate.chaos.simulation.profiles.catalogue import PROFILES
 from tests import workloads
+from tests.chaos.simulation import hunt
+from tests.chaos.simulation.bug_scenarios import (
+    Case,
+    Faults,
+    Record,
+    Scenario,
+    read_table,
+    write_table,
+)
 
-# As for `quorate chaos bugs`. Most changes to the nodes also change which seeds expose a rare bug.
-SEEDS_MAX = 100
+
+@pytest.mark.integration
+def test_the_hunt_replaces_a_scenario_that_fails_and_keeps_the_others(tmp_path: Path) -> None:
+    failing = Record(Scenario(0, Faults.NONE, seconds=1), "a rule")
+    hunted, rare, other = Case("keys-not-remembered"), Case("forget-votes"), Case("gaps-hidden")
+    idle = failing._replace(scenario=failing.scenario._replace(seconds=0))
+    file = tmp_path / "table.csv"
+    write_table({hunted: idle, rare: failing, other: failing, Case("deleted"): failing}, file)
+
+    status = hunt.main([hunted.bug, rare.bug, "--rounds=3", "--jobs=1", f"--table={file}"])
+
+    table = read_table(file)
+    scenario, rule = table.pop(hunted)
+    assert rule in scenario.violations(hunted.profile, bug=hunted.bug)
+    assert (status, table) == (1, {other: failing})
 
 
-@pytest.mark.parametrize("bug", sorted(bugs()))
-@pytest.mark.search
-def test_a_planted_bug_is_caught(bug: str) -> None:
-    caught = seeds_until_caught(bug, first_seed=0, seeds_max=SEEDS_MAX)
+@pytest.mark.integration
+def test_the_command_counts_the_seeds_until_a_bug_is_found() -> None:
+    caught = seeds_until_caught("clock-read-in-apply", first_seed=0, seeds_max=3)
 
-    assert caught["seeds"] is not None
+    assert (caught["seeds"], caught["seed"]) == (1, 0)
 
 
 def test_a_second_bug_with_the_same_name_is_refused() -> None:

@@ -1,4 +1,4 @@
-"""Generated workflows keep their promises, and the simulation notices if they do not."""
+"""Generated workflows keep their promises under faults."""
 
 from dataclasses import replace
 
@@ -7,7 +7,7 @@ import pytest
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.plan import ALL_FEATURES_FROM, draw
-from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
+from quorate.chaos.simulation.runner import Simulation, Verdict
 
 SHORT = replace(
     draw(0, profile="workflows"),
@@ -37,34 +37,6 @@ def test_workflows_survive_an_upgrade_and_the_leader():
     assert {node.replica.machine.version for node in simulation.cluster.nodes} == {NEWEST_VERSION}
     kinds = {event.kind for event in simulation.evidence().events}
     assert kinds >= {"step", "blocked", "restarted", "cancel_requested", "output"}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("bug", "rules"),
-    [
-        (None, []),
-        ("leases-without-steps", ["the checker 'saved steps'"]),
-        ("signals-stored-twice", ["a repeated signal is acknowledged, and stored once"]),
-        ("every-step-wakes", ["a task is blocked until its wait is over"]),
-        ("other-signals-ignored", ["an unexpected name of a signal wakes a workflow once"]),
-        ("replays-lose-output", ["a new run replaces exactly the values that it emits again"]),
-    ],
-)
-def test_a_short_run_breaks_the_rule_that_a_bug_removes(bug, rules):
-    plan = replace(SHORT, seed=SHORT.seed + 1)  # This run meets the rule of each of these bugs.
-
-    assert [violation.rule for violation in simulate(plan, bug=bug).violations] == rules
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("bug", "rules"), [(None, []), ("step-backoffs-ignored", ["a function has its own backoff"])]
-)
-def test_a_short_run_of_sagas_checks_the_attempts_of_functions(bug, rules):
-    report = simulate(SHORT.changed(has_sagas=True, seed=1), bug=bug)
-
-    assert [violation.rule for violation in report.violations] == rules
 
 
 def test_only_high_seeds_draw_workflows_by_themselves():
