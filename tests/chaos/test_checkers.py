@@ -26,13 +26,13 @@ def run() -> Any:
     return StagedRun(seed=7).run(400)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "rules", "losses"),
     [
         (10, OLDEST_SERVED_VERSION, 1),
         (11, NEWEST_VERSION, 1),
-        *((seed, NEWEST_VERSION, 6) for seed in range(4)),
+        (0, NEWEST_VERSION, 6),
+        *(pytest.param(n, NEWEST_VERSION, 6, marks=pytest.mark.integration) for n in (1, 2, 3)),
     ],
 )
 def test_every_promise_holds_of_a_run_of_the_real_machine(
@@ -277,7 +277,6 @@ PLANTED: dict[str, tuple[str, Callable[[Any], dict[str, Any]]]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("what", PLANTED)
 def test_a_planted_anomaly_is_found_and_shown(run: Any, what: str) -> None:
     name, plant = PLANTED[what]

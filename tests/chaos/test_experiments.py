@@ -1,7 +1,4 @@
-"""Every experiment passes on local processes, and fails with `--break`.
-
-These runs take twenty minutes, so all but one belong to `make search`.
-"""
+"""Every experiment passes on local processes, and fails with `--break`."""
 
 from __future__ import annotations
 
@@ -21,7 +18,6 @@ from quorate.chaos.report.record import of_experiment
 from quorate.chaos.simulation.bugs.catalogue import bugs
 from tests.chaos.explanations import explain
 
-IN_THE_GATE = "kill-the-leader"
 TRIES = 3  # An inconclusive run is repeated, because the host may have been too busy.
 
 
@@ -38,28 +34,24 @@ async def concluded(
     return outcome
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(name, marks=pytest.mark.faults if name == IN_THE_GATE else pytest.mark.search)
-        for name in SHEETS
-    ],
-)
+# The experiments that are left out here run in the tests below, which check more of them.
+@pytest.mark.faults
+@pytest.mark.parametrize("name", sorted(SHEETS.keys() - {"network-partition", "zombie-worker"}))
 async def test_an_experiment_holds(name: str, free_port: int) -> None:
     outcome = await concluded(name, ClusterSite(LOCAL, free_port, free_port), is_broken=False)
 
     assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
 
 
-@pytest.mark.search
-@pytest.mark.parametrize("name", SHEETS)
+@pytest.mark.faults
+@pytest.mark.parametrize("name", sorted(SHEETS.keys() - {"two-clusters"}))
 async def test_what_is_said_to_break_an_experiment_does(name: str, free_port: int) -> None:
     outcome = await concluded(name, ClusterSite(LOCAL, free_port, free_port), is_broken=True)
 
     assert outcome.status is Status.BROKEN, explain(outcome, outcome.sheet.promises)
 
 
-@pytest.mark.search
+@pytest.mark.faults
 async def test_the_limit_for_an_election_grows_with_the_teaching_pace(free_port: int) -> None:
     place = ClusterSite(LOCAL, free_port, free_port)
     outcome = await concluded("network-partition", place, is_broken=False, is_paced=True)
@@ -67,11 +59,12 @@ async def test_the_limit_for_an_election_grows_with_the_teaching_pace(free_port:
     assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
 
 
-@pytest.mark.integration
+@pytest.mark.faults
 async def test_the_zombie_worker_shows_why_its_result_was_refused(free_port: int) -> None:
     place = ClusterSite(LOCAL, free_port, free_port)
     outcome = await concluded("zombie-worker", place, is_broken=False)
 
+    assert outcome.status is Status.HELD, explain(outcome, outcome.sheet.promises)
     assert "was superseded by lease" in outcome.expectations[-1].observed
 
 
@@ -111,7 +104,7 @@ def test_the_course_tells_of_every_experiment() -> None:
         assert any(sheet.prediction in " ".join(chapter.split()) for chapter in chapters)
 
 
-@pytest.mark.integration
+@pytest.mark.faults
 async def test_scale_up_holds_if_the_workers_join_after_the_last_task(free_port: int) -> None:
     sheet = SHEETS["scale-up"]
 
@@ -134,13 +127,14 @@ async def test_scale_up_holds_if_the_workers_join_after_the_last_task(free_port:
     assert outcome.status is Status.HELD, explain(outcome, sheet.promises)
 
 
-@pytest.mark.integration
+@pytest.mark.faults
 async def test_the_report_of_two_clusters_tells_them_apart(free_port: int) -> None:
     place = ClusterSite(LOCAL, free_port, free_port)
     outcome = await concluded("two-clusters", place, is_broken=True)
 
     report = page(of_experiment(outcome, is_broken=True))
 
+    assert outcome.status is Status.BROKEN, explain(outcome, outcome.sheet.promises)
     assert ">old cluster</text>" in report
     assert ">new cluster</text>" in report
     assert "skip 100 terms" in report

@@ -20,8 +20,6 @@ from quorate.chaos.report import Record, page
 from quorate.chaos.report.record import of_experiment
 from tests.chaos.sample_records import PROMISES, broken_record
 
-pytestmark = pytest.mark.slow
-
 TIMED_OUT = Expectation("the cluster recovers after the last fault", "timed out", is_met=False)
 
 
@@ -113,7 +111,7 @@ async def _lose_everything_and_a_node(lab: Lab) -> None:
     await lab.target.kill(lab.target.nodes[0])
 
 
-@pytest.mark.search
+@pytest.mark.faults
 async def test_a_cluster_that_never_settles_is_still_asked_what_it_lost(
     free_port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

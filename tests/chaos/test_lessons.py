@@ -14,14 +14,16 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from quorate.chaos.checkers.verdicts import Status
+from quorate.chaos.commands import run_experiment
 from quorate.chaos.exercises.grading import EXERCISES
+from quorate.chaos.experiments import SHEETS
 from quorate.chaos.lab.runner import ClusterSite, run
 from quorate.chaos.lab.undo_journal import STATE_VARIABLE
 from quorate.chaos.simulation.replay.recording import Detail
 from tests.manual.pages import PAGES, ROOT, block, code, prose
 from tests.ports import next_base
 
-pytestmark = [pytest.mark.extended, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
 
 LESSONS = [page for page in PAGES if page.startswith("docs/exercises/")]
 FIND, REPAIR = "docs/exercises/8-find-the-bug.md", "docs/exercises/10-repair-raft.md"
@@ -101,15 +103,25 @@ def shell(command_line):
 
 
 def experiments():
-    """`tests/docker` runs those in containers."""
+    """The lessons' commands that run an experiment."""
     scripts = "".join(script for page in LESSONS for script in code(page, "sh"))
     found = re.findall(r"^quorate chaos run [^#\n]*", scripts, re.MULTILINE)
-    return sorted({each.strip() for each in found if "docker" not in each})
+    return sorted({each.strip() for each in found})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", experiments())
-def test_an_experiment_runs_to_its_report(shell, command):
-    """Some verdicts need an idle host, so `test_experiments.py` checks those."""
+def test_the_command_of_an_experiment_is_valid(command):
+    """`test_experiments.py` runs the experiments."""
+    _, _, _, *arguments = command.split()
+
+    assert run_experiment.make_context("run", arguments).params["name"] in SHEETS
+
+
+def test_an_experiment_runs_to_its_report(shell):
+    command = "quorate chaos run monitor-the-log"
+    assert command in experiments()
+
     status, said = shell(f"quorate chaos list && {command} --http-port $PORT")
 
     assert f"\n{Status(status).name}: " in said

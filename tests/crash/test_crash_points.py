@@ -26,7 +26,7 @@ from tests.crash.nodes import Gone, Nodes
 from tests.crash.strangers import Impostor
 from tests.seeds import SEED
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.faults, pytest.mark.asyncio(loop_scope="module")]
 
 OPTIONS = {"segment_bytes": 8 * 1024, "tail_entries": 5, **SMALL_PACKS}
 DIES_SECONDS = 10.0
@@ -69,7 +69,6 @@ async def test_there_are_points_enough_and_each_has_one_name() -> None:
     assert len(calls) >= POINTS_MIN
 
 
-@pytest.mark.faults
 @pytest.mark.parametrize("point", TRIED)
 async def test_a_death_at_this_point_loses_nothing(
     ledger: Ledger, point: str, report: Report

@@ -26,9 +26,8 @@ from tests.crash.disks import SmallDisk, why_not
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 from tests.crash.syncs import failing_sync
-from tests.suites import others_in_search
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.faults, pytest.mark.asyncio(loop_scope="module")]
 
 ENDS_SECONDS = 30.0
 REFUSES_SECONDS = 30.0
@@ -113,7 +112,6 @@ REFUSED: dict[str, Damage] = {
 }
 
 
-@pytest.mark.faults
 @pytest.mark.parametrize("damage", drawn(REFUSED, variable="QUORATE_TEST_DAMAGES", default=2))
 async def test_a_node_refuses_a_damaged_file_and_its_advice_brings_it_back(
     ledger: Ledger, damage: str, report: Report
@@ -133,7 +131,6 @@ async def test_a_node_refuses_a_damaged_file_and_its_advice_brings_it_back(
     report(words)
 
 
-@pytest.mark.faults
 async def test_a_missing_snapshot_is_not_taken_for_an_empty_beginning(ledger: Ledger) -> None:
     victim = await prepare_a_victim(ledger, is_log_cut=True)
     snapshot_of(ledger.nodes.data[victim]).unlink()
@@ -145,7 +142,6 @@ async def test_a_missing_snapshot_is_not_taken_for_an_empty_beginning(ledger: Le
     await ledger.settle()
 
 
-@pytest.mark.search
 async def test_a_stale_snapshot_put_back_is_not_gone_on_from(
     ledger: Ledger, tmp_path: Path
 ) -> None:
@@ -164,7 +160,6 @@ async def test_a_stale_snapshot_put_back_is_not_gone_on_from(
     await ledger.settle()
 
 
-@pytest.mark.search
 async def test_a_stale_snapshot_beside_the_newest_changes_nothing(
     ledger: Ledger, tmp_path: Path
 ) -> None:
@@ -180,7 +175,6 @@ async def test_a_stale_snapshot_beside_the_newest_changes_nothing(
     await ledger.settle()
 
 
-@pytest.mark.faults
 async def test_a_log_whose_end_is_cut_off_catches_up(ledger: Ledger) -> None:
     """The node treats the truncation as a torn write, and gets the entries from the other nodes."""
     victim = await prepare_a_victim(ledger)
@@ -191,7 +185,6 @@ async def test_a_log_whose_end_is_cut_off_catches_up(ledger: Ledger) -> None:
     await ledger.settle()
 
 
-@pytest.mark.faults
 async def test_a_missing_log_is_not_taken_for_an_empty_one(ledger: Ledger) -> None:
     """A member without its log has also forgotten its votes, so it must not vote again."""
     victim = await prepare_a_victim(ledger)
@@ -208,7 +201,6 @@ async def test_a_missing_log_is_not_taken_for_an_empty_one(ledger: Ledger) -> No
 # Disks.
 
 
-@pytest.mark.faults
 async def test_a_full_disk_stops_the_node_and_room_brings_it_back(
     tmp_path: Path, seed: int, report: Report
 ) -> None:
@@ -238,8 +230,7 @@ async def test_a_full_disk_stops_the_node_and_room_brings_it_back(
         disk.unmount()
 
 
-@pytest.mark.faults
-@pytest.mark.parametrize("role", others_in_search("leader", "follower"))
+@pytest.mark.parametrize("role", ["leader", "follower"])
 async def test_a_failed_sync_stops_the_node_at_once(
     ledger: Ledger, role: str, report: Report
 ) -> None:

@@ -85,7 +85,6 @@ async def ids_in_now(cluster, name):
         return await client.tasks_page()
 
 
-@pytest.mark.search
 async def test_tasks_that_an_operator_gave_up_can_be_submitted_again(start_cluster, command_line):
     cluster, kept, newest = await restore_node2(start_cluster)
     url = ("--url", cluster.urls[2])
@@ -133,7 +132,6 @@ async def test_a_flipped_bit_in_the_leaders_log_and_a_new_disk_do_not_end_the_cl
     assert "complete: 60 tasks" in (await run(command_line, "restore", "--check", "saved")).stdout
 
 
-@pytest.mark.search
 async def test_a_follower_catches_up_over_a_slow_link_with_one_snapshot(tmp_path, monkeypatch):
     monkeypatch.setenv("QUORATE_SNAPSHOT_BYTES", "4000000")
     settings = LocalSettings(data=tmp_path, workers=1, http_port=next_base(), raft_port=next_base())

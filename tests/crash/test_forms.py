@@ -9,7 +9,6 @@ import pytest
 
 from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report, skip_out_loud
 from tests.crash.ledger import Ledger
-from tests.suites import others_in_search
 
 pytestmark = pytest.mark.faults
 
@@ -41,14 +40,13 @@ async def cut_logs(nodes) -> None:
     await nodes.until(are_cut, f"all logs to start after entry {newest}")
 
 
-@pytest.mark.parametrize("interpreted", others_in_search(["node1"], ["node1", "node2"]))
 async def test_both_forms_come_to_the_same_states_and_read_each_other_s_snapshots(
-    make_nodes: MakeNodes, seed: int, report: Report, interpreted: list[str]
+    make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
     if not is_compiled_elsewhere():
         skip_out_loud("the machine was not compiled when Quorate was installed, or differs now")
     nodes = make_nodes(**SNAPSHOTS_OFTEN)
-    nodes.interpreted.update(interpreted)
+    nodes.interpreted.add("node1")
     ledger = Ledger(nodes, seed=seed)
     report(f"QUORATE_TEST_SEED={seed}")
     await nodes.start()

@@ -157,7 +157,6 @@ async def test_a_greeting_that_drips_in_is_not_waited_for(ledger: Ledger) -> Non
     assert await ledger.nodes[VICTIM].line("no greeting within the time limit")
 
 
-@pytest.mark.slow
 async def test_a_crowd_of_strangers_keeps_nobody_out(ledger: Ledger) -> None:
     """If there are too many connections, the node closes the oldest and answers the newest."""
     async with AsyncExitStack() as stack:
@@ -200,7 +199,6 @@ async def test_many_idle_connections_cost_little_and_are_dropped(
     assert grown < MEMORY_BYTES_MAX
 
 
-@pytest.mark.slow
 async def test_a_stranger_cannot_fill_the_memory(ledger: Ledger, report: Report) -> None:
     """Data beyond the allowed length of a first frame is not kept in memory."""
     before = memory_bytes(ledger)
@@ -331,7 +329,6 @@ def in_term(content: Any, term: int) -> Any:
             return content
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("channel", "content"), NONSENSE.values(), ids=NONSENSE.keys())
 async def test_a_members_nonsense_is_survived_with_a_line_at_most(
     ledger: Ledger, channel: Channel, content: Any

@@ -20,12 +20,13 @@ from tests.crash.ledger import Ledger
 from tests.crash.storms import storm
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.faults
+
 KILLS = int(os.environ.get("QUORATE_TEST_KILLS", "8"))
 TASKS = 60  # How many tasks are submitted for each kill, before and after it.
 BEFORE = 20  # The node is killed after this many submissions.
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600 + 10 * KILLS)
 async def test_what_was_acknowledged_survives_kills_of_one_of_two_and_of_all(
     make_nodes: MakeNodes, seed: int, report: Report
@@ -48,7 +49,6 @@ async def test_what_was_acknowledged_survives_kills_of_one_of_two_and_of_all(
     assert taken, "no snapshot was taken: the test proves too little"
 
 
-@pytest.mark.search
 async def test_what_the_gateways_took_is_done_once_whoever_is_killed(
     start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch, seed: int, report: Report
 ) -> None:

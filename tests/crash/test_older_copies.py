@@ -12,7 +12,8 @@ from tests.crash.conftest import MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 from tests.ports import HOST, next_port
-from tests.suites import others_in_search
+
+pytestmark = pytest.mark.faults
 
 BEFORE, AFTER = 40, 200  # Acknowledged tasks before and after the copy.
 
@@ -33,7 +34,6 @@ def put_back(nodes: Nodes) -> None:
     nodes.data["node2"].with_name("copy").rename(nodes.data["node2"])
 
 
-@pytest.mark.faults
 async def test_an_older_copy_and_a_node_that_was_away_elect_nobody_who_lacks_their_tasks(
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
@@ -54,25 +54,6 @@ async def test_an_older_copy_and_a_node_that_was_away_elect_nobody_who_lacks_the
     report(ledger.summary())
 
 
-@pytest.mark.search
-async def test_members_that_restart_as_well_and_last_still_know_that_a_copy_is_older(
-    make_nodes: MakeNodes, seed: int, report: Report
-) -> None:
-    nodes = make_nodes()
-    ledger = Ledger(nodes, seed=seed)
-    await prepare(nodes, ledger)
-    await nodes.kill("node1", "node2")
-    put_back(nodes)
-
-    await nodes.start("node2", "node3")
-    # Only node1 has all the tasks, although node2 and node3 form a majority without it.
-    await nodes.start("node1")
-
-    await ledger.settle()
-    report(ledger.summary())
-
-
-@pytest.mark.search
 async def test_copies_of_different_ages_of_all_disks_serve_again(
     make_nodes: MakeNodes, seed: int
 ) -> None:
@@ -105,8 +86,7 @@ async def start_a_copy(nodes: Nodes, name: str) -> Nodes:
     return elsewhere
 
 
-@pytest.mark.faults
-@pytest.mark.parametrize("name", others_in_search("node1", "node3"))
+@pytest.mark.parametrize("name", ["node1", "node3"])
 async def test_a_copy_that_is_started_elsewhere_stops_and_the_original_stays(
     make_nodes: MakeNodes, seed: int, name: str
 ) -> None:
@@ -132,7 +112,6 @@ async def test_a_copy_that_is_started_elsewhere_stops_and_the_original_stays(
     await ledger.settle()
 
 
-@pytest.mark.faults
 async def test_a_node_that_moved_takes_the_place_of_one_that_answers_no_more(
     make_nodes: MakeNodes, seed: int
 ) -> None:

@@ -25,6 +25,8 @@ from tests.crash.ledger import BrokenWord, Ledger
 from tests.crash.nodes import Nodes
 from tests.crash.storms import storm
 
+pytestmark = pytest.mark.faults
+
 POWER_CUTS = int(os.environ.get("QUORATE_TEST_POWER_CUTS", "5"))
 
 MakePowered = Callable[..., tuple[Nodes, Callable[[list[str]], Awaitable[None]]]]
@@ -63,7 +65,6 @@ async def make_powered(tmp_path: Path) -> AsyncIterator[MakePowered]:
             await nodes.close()
 
 
-@pytest.mark.faults
 async def test_what_was_acknowledged_survives_power_cuts_of_one_of_two_and_of_all(
     make_powered: MakePowered, seed: int, report: Report
 ) -> None:
@@ -80,7 +81,6 @@ async def test_what_was_acknowledged_survives_power_cuts_of_one_of_two_and_of_al
     report(f"{POWER_CUTS} power cuts, {taken} snapshots; {ledger.summary()}")
 
 
-@pytest.mark.search
 async def test_a_node_that_forgets_to_sync_is_found_out(
     make_powered: MakePowered, seed: int, report: Report
 ) -> None:

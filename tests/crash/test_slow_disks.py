@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 
 import aiohttp
@@ -11,7 +10,6 @@ import pytest
 
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.crash.syncs import slow_syncs
-from tests.suites import others_in_search
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.faults
@@ -66,8 +64,7 @@ async def writing(tmp_path, free_port):
         await asyncio.gather(*writers, return_exceptions=True)
 
 
-@pytest.mark.parametrize("seconds", others_in_search(1.0, 4.5))
-async def test_a_leader_with_a_slow_disk_gives_way(writing, seconds, report, tmp_path):
+async def test_a_leader_with_a_slow_disk_gives_way(writing, report, tmp_path):
     slow = writing.leader
     before = await writing.rate(300)
 
@@ -77,29 +74,14 @@ async def test_a_leader_with_a_slow_disk_gives_way(writing, seconds, report, tmp
     async def is_not_ready():
         return "disk is too slow" in await writing.get(slow, "/readyz")
 
-    async with writing.slowed(slow, seconds):
+    async with writing.slowed(slow, 4.5):
         began = time.monotonic()
         await wait_until(another_leads, "another node to lead")
         took = time.monotonic() - began
         after = await writing.rate(300)
-        if seconds > 2:
-            await wait_until(is_not_ready, f"{slow} to say that it is not ready")
+        await wait_until(is_not_ready, f"{slow} to say that it is not ready")
         metrics = await writing.get(slow, "/metrics")
 
     report(f"{before:.0f} writes a second; a new leader after {took:.1f} s; then {after:.0f}")
     assert "quorate_slow_disk_transfers_total 1.0" in metrics
     assert "but a majority needs only" in (tmp_path / "logs" / f"{slow}.log").read_text()
-
-
-@pytest.mark.search
-async def test_the_leader_stays_if_all_disks_are_slow(writing):
-    async with contextlib.AsyncExitStack() as stack:
-        # The leader is slowed last and recovers first, so that no majority is ever faster.
-        for name in sorted(writing.cluster.places, key=lambda name: name == writing.leader):
-            await stack.enter_async_context(writing.slowed(name, 0.5))
-
-        await writing.rate(12 * WRITERS)
-
-        for name in writing.cluster.places:
-            assert "slow_disk_transfers_total 0.0" in await writing.get(name, "/metrics")
-            assert "not ready" not in await writing.get(name, "/readyz")

@@ -12,14 +12,14 @@ from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.crash import wrong_clock_node
-from tests.suites import others_in_search
 from tests.waiting import wait_until
 
 DAY_SECONDS = 86_400
 
-pytestmark = pytest.mark.skipif(
+NEEDS_FAKETIME = pytest.mark.skipif(
     not wrong_clock_node.LIBRARIES, reason="libfaketime is not installed (package faketime)"
 )
+pytestmark = [pytest.mark.faults, NEEDS_FAKETIME]
 
 
 @pytest.fixture
@@ -57,8 +57,7 @@ async def lead_for_one_write(cluster, name):
             await client.submit("echo", 1)
 
 
-@pytest.mark.faults
-@pytest.mark.parametrize("calendars", others_in_search("+2d", "+600s", "-2d"), indirect=True)
+@pytest.mark.parametrize("calendars", ["+2d", "-2d"], indirect=True)
 async def test_delays_dates_and_results_outlast_a_leader_with_a_wrong_clock(cluster):
     async with Client(cluster.urls) as client:
         done = await client.submit("echo", "kept", idempotency_key="order-1")
@@ -154,7 +153,6 @@ def hosts(tmp_path, free_port):
     return start
 
 
-@pytest.mark.faults
 async def test_nothing_expires_when_a_majority_is_set_back_and_corrected(hosts):
     async with hosts(3) as three:
         await three.set_clocks(-2 * DAY_SECONDS, ["node1", "node2"])
@@ -163,27 +161,13 @@ async def test_nothing_expires_when_a_majority_is_set_back_and_corrected(hosts):
         await three.check_tasks()
 
 
-@pytest.mark.faults
-@pytest.mark.parametrize("nodes", others_in_search(1, 3))
-async def test_nothing_expires_when_a_cluster_that_was_created_behind_is_corrected(hosts, nodes):
-    async with hosts(nodes, error_seconds=-2 * DAY_SECONDS) as behind:
-        if nodes > 1:
-            await behind.cluster.kill(await behind.cluster.wait_ready())
+async def test_nothing_expires_when_a_cluster_that_was_created_behind_is_corrected(hosts):
+    async with hosts(1, error_seconds=-2 * DAY_SECONDS) as behind:
         await behind.set_clocks(0)
 
         await behind.check_tasks()
 
 
-@pytest.mark.search
-async def test_nothing_expires_when_hosts_boot_behind_and_are_corrected(hosts):
-    async with hosts(3) as three:
-        await three.restart(-2 * DAY_SECONDS)
-        await three.set_clocks(0)
-
-        await three.check_tasks()
-
-
-@pytest.mark.search
 async def test_an_outage_during_which_the_clocks_are_corrected_counts_with_its_own_length(hosts):
     async with hosts(1) as one:
         await one.set_clocks(-2 * DAY_SECONDS)

@@ -77,7 +77,6 @@ def test_another_mistake_fails_in_a_kept_run(try_out, mistake, run, promise):
     assert try_out(WRONG[mistake], run)[1][0].rule == promise
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mistake", "said"),
     [

@@ -9,8 +9,6 @@ from quorate.chaos.simulation.replay.recording import Detail
 from quorate.chaos.simulation.runner import simulate
 from tests.chaos.exercises.answers import RIGHT, WRONG, source
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def grade(command_line):
@@ -21,19 +19,22 @@ def grade(command_line):
     return run
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize(("name", "number"), [(n, i) for n in RIGHT for i in range(len(RIGHT[n]))])
-def test_a_right_answer_passes(command_line, name, number):
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("name", "number"), [(n, i) for n in RIGHT for i in range(1, len(RIGHT[n]))]
+)
+def test_a_right_answer_in_another_style_passes(command_line, name, number):
+    """`test_lessons.py` grades the usual answers."""
     (command_line.directory / f"{name}.py").write_text(source(name, RIGHT[name][number]))
 
-    with command_line.running("chaos", "grade", name) as process:  # `run` has a time limit.
+    with command_line.running("chaos", "grade", name, "--seeds", "1") as process:
         said = process.stdout.read()
 
         assert process.wait() == 0, said
-    assert said.count("passed  ") == len(EXERCISES[name].scripted) + 5
+    assert said.count("passed  ") == len(EXERCISES[name].scripted) + 1
 
 
-@pytest.mark.extended
+@pytest.mark.integration
 @pytest.mark.parametrize(("name", "mistake"), [(n, each) for n in WRONG for each in WRONG[n]])
 def test_a_wrong_answer_fails_in_a_kept_run(grade, name, mistake):
     done = grade(name, source(name, WRONG[name][mistake]), "--seeds", "0")
@@ -88,7 +89,7 @@ def test_a_rule_that_is_too_strict_is_shown_its_refusals(name, mistake, run, nee
     assert needless in "".join(stops)
 
 
-@pytest.mark.extended
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("text", "status", "said"),
     [
@@ -109,6 +110,7 @@ def test_a_mistake_in_python_is_shown_without_our_frames(grade, text, status, sa
     assert "grading.py" not in done.stdout + done.stderr
 
 
+@pytest.mark.integration
 def test_a_rule_may_record_its_vote_as_the_paper_does():
     def grants_vote(voter, candidate):
         voter.voted_for = voter.voted_for or candidate.name
@@ -117,13 +119,14 @@ def test_a_rule_may_record_its_vote_as_the_paper_does():
     assert not Trial(EXERCISES["vote"], grants_vote, runs.NO_FAULT).run().violations
 
 
-@pytest.mark.extended
+@pytest.mark.integration
 def test_the_first_failure_is_opened_in_the_browser(grade):
     done = grade("commit", source("commit", "True"), "--open", BROWSER="echo opened %s")
 
     assert "opened file://" in done.stdout
 
 
+@pytest.mark.integration
 def test_a_students_file_is_never_overwritten(command_line):
     (file := command_line.directory / "vote.py").write_text("mine")
 

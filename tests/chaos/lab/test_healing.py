@@ -13,13 +13,12 @@ import pytest
 
 from quorate.chaos.lab.healing import run_to_the_end
 from tests.conftest import CommandLine
-from tests.suites import others_in_search
 
 STARTED = "steady state"  # The experiment prints this when its cluster serves.
 
 
 @pytest.mark.faults
-@pytest.mark.parametrize("number", others_in_search(signal.SIGTERM, signal.SIGINT))
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_an_experiment_that_is_asked_to_end_leaves_nothing(
     command_line: CommandLine, tmp_path: Path, number: signal.Signals
 ) -> None:

@@ -8,8 +8,9 @@ import pytest
 
 from tests.ports import next_base
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.integration
+
 @pytest.mark.parametrize("command", ["run kill-the-leader", "soak --minutes 2 --seed 1"])
 def test_ctrl_c_during_a_fault_leaves_an_inconclusive_report(command_line, command):
     options = ("--http-port", str(next_base()), "--report", "report.html")

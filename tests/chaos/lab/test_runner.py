@@ -77,7 +77,6 @@ def test_events_that_were_not_read_to_their_end_contradict_nothing(
     assert check(evidence)["conservation"].status.word == status
 
 
-@pytest.mark.slow
 def test_a_place_that_cannot_be_written_is_said_before_anything_runs(
     command_line: CommandLine,
 ) -> None:
@@ -90,7 +89,7 @@ def test_a_place_that_cannot_be_written_is_said_before_anything_runs(
     assert SHEET.question not in done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_machine_without_docker_is_told_so_in_a_sentence(command_line: CommandLine) -> None:
     done = command_line.run(
         *("chaos", "run", "kill-the-leader", "--target", "docker"),
@@ -102,7 +101,7 @@ def test_a_machine_without_docker_is_told_so_in_a_sentence(command_line: Command
     assert "--target local" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_soak_wants_to_know_for_how_long(command_line: CommandLine) -> None:
     done = command_line.run("chaos", "soak")
 

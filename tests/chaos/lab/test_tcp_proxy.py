@@ -166,7 +166,6 @@ async def test_a_connection_given_up_behind_a_drop_never_reaches_the_target(
     assert target.accepted.empty()
 
 
-@pytest.mark.slow
 async def test_a_sender_feels_a_drop_once_enough_is_held(pair: Pair) -> None:
     pair.relay.drop()
     flood = bytes(64 * 1024 * 1024)

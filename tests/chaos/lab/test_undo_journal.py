@@ -122,7 +122,6 @@ def test_a_killed_runs_temporary_data_goes_and_other_data_stays(tmp_path: Path) 
     assert (tmp_path / "node1").is_dir()
 
 
-@pytest.mark.slow
 def test_heal_says_what_it_did_for_a_run_that_is_no_more(
     command_line: CommandLine, sleeper: subprocess.Popen[bytes], state: Path
 ) -> None:
@@ -141,7 +140,7 @@ def test_heal_says_what_it_did_for_a_run_that_is_no_more(
     assert sleeper.wait(timeout=10) == -signal.SIGTERM
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_heal_leaves_a_run_alone_that_goes_on(
     command_line: CommandLine, sleeper: subprocess.Popen[bytes], state: Path
 ) -> None:

@@ -15,8 +15,8 @@ from tests.chaos.simulation.stage import Stage
 @pytest.mark.parametrize(
     ("count", "size", "seconds"),
     [
-        pytest.param(3, 1_200_000, 2, marks=pytest.mark.slow, id="no task fits a connection"),
-        pytest.param(500, 100_000, 6, marks=pytest.mark.search, id="50 MB"),
+        pytest.param(3, 1_200_000, 2, id="no task fits a connection"),
+        pytest.param(100, 100_000, 3, marks=pytest.mark.integration, id="many tasks"),
     ],
 )
 def test_a_new_disk_gets_its_data_at_most_twice(source, count, size, seconds):

@@ -18,14 +18,18 @@ from tests.chaos.simulation.stage import Stage
 REACTION_SECONDS = 0.4
 
 
-@pytest.fixture(params=[0, *(pytest.param(n, marks=pytest.mark.integration) for n in range(1, 5))])
+pytestmark = pytest.mark.parametrize(
+    "stage", [0, pytest.param(1, marks=pytest.mark.integration)], indirect=True
+)
+
+
+@pytest.fixture
 def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
     made = Stage(request.param, latency=(0.04, 0.05))
     yield made
     made.close()
 
 
-@pytest.mark.slow
 def test_workers_are_suspended_and_resumed_in_time(stage: Stage) -> None:
     leader = stage.form()
     follower = stage.others(leader)[0]

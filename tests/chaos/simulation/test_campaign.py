@@ -9,8 +9,9 @@ import pytest
 from quorate.chaos.simulation import campaign
 from quorate.chaos.simulation.campaign import RunSettings, reports
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.search
+
 def test_a_process_is_replaced_after_so_many_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(campaign, "SEEDS_PER_PROCESS", 1)
 

@@ -11,8 +11,6 @@ from quorate.chaos.simulation.bugs.catalogue import bugs
 from quorate.chaos.simulation.faults.fault import Fault
 from quorate.chaos.simulation.plan import draw
 
-pytestmark = pytest.mark.slow
-
 WORKLOADS = ("--workloads", "tests.workloads")
 
 
@@ -49,6 +47,7 @@ def test_the_bugs_are_listed_in_groups(command_line):
     assert whole.count("removes the rule") == len(bugs())
 
 
+@pytest.mark.integration
 def test_a_misspelled_bug_gets_one_suggestion(command_line):
     done = command_line.run("chaos", "replay", "1", "--bug", "no-prevote")
 
@@ -56,7 +55,13 @@ def test_a_misspelled_bug_gets_one_suggestion(command_line):
 
 
 @pytest.mark.parametrize(
-    "options", ["--profile archive", "--bug step-keys-reused", "--plan plan", "--workloads absent"]
+    "options",
+    [
+        "--profile archive",
+        pytest.param("--bug step-keys-reused", marks=pytest.mark.integration),
+        pytest.param("--plan plan", marks=pytest.mark.integration),
+        pytest.param("--workloads absent", marks=pytest.mark.integration),
+    ],
 )
 def test_what_belongs_to_a_feature_says_that_it_needs_a_clone(command_line, options):
     (command_line.directory / "plan").write_text(json.dumps(draw(1).as_json()))
@@ -67,6 +72,7 @@ def test_what_belongs_to_a_feature_says_that_it_needs_a_clone(command_line, opti
     assert "need a clone" in done.stderr
 
 
+@pytest.mark.integration
 def test_a_plan_with_the_fault_of_a_feature_says_that_it_needs_a_clone(command_line):
     plan = replace(draw(1), knobs={}, faults=(Fault(1.0, "start_copy", ("leader",)),))
     (command_line.directory / "plan").write_text(json.dumps(plan.as_json()))

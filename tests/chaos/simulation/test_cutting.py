@@ -97,7 +97,6 @@ def sender_to(node: SimulatedNode) -> str | None:
     return None if transfer is None else transfer.peer
 
 
-@pytest.mark.slow
 def test_a_value_leaves_the_newest_entry_of_an_idle_cluster(stage: Stage) -> None:
     for node in stage.nodes:
         node.configure(erase_seconds=6.0)

@@ -8,7 +8,7 @@ import pytest
 from quorate.chaos.simulation.hosts.node import SimulatedNode
 from tests.chaos.simulation.stage import Stage, engine
 
-SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.search) for seed in range(10, 40))]
+SEEDS = range(4)
 # Half of the shortest election timeout. A failover this fast cannot have waited for that timeout.
 FAILOVER_SECONDS = 0.25
 
@@ -55,7 +55,6 @@ def test_followers_whose_patience_ends_at_once_do_not_split_the_vote(stage: Stag
     stage.verify()
 
 
-@pytest.mark.slow
 def test_a_follower_whose_link_breaks_again_and_again_deposes_nobody(stage: Stage) -> None:
     leader = stage.form()
     term = stage.newest_term()

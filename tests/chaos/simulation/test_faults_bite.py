@@ -25,8 +25,6 @@ from quorate.cluster.state_machine.scheduling.commands import (
 )
 from quorate.cluster.state_machine.tasks.commands import Removed
 
-pytestmark = pytest.mark.slow
-
 AFTERWARDS_SECONDS = 3.0  # How long requests continue after the last fault.
 NODES = ("node1", "node2", "node3")
 
@@ -111,6 +109,7 @@ def test_leadership_goes_where_it_is_asked_to() -> None:
     assert simulation.cluster.leader.name == "node3"
 
 
+@pytest.mark.integration
 def test_who_lacks_much_is_sent_a_snapshot() -> None:
     _, report = carried_out(
         Fault(2.0, "kill", ("node3",)),
@@ -185,7 +184,7 @@ def test_a_hand_over_to_a_frozen_node_costs_a_moment_and_no_write() -> None:
     ] == []
 
 
-@pytest.mark.search
+@pytest.mark.integration
 def test_stewards_steer_all_that_can_be_steered() -> None:
     simulation, _ = carried_out(
         seconds=30.0, workers=3, stewards=2, submitters=2, pause_seconds=0.1

@@ -16,7 +16,6 @@ PLANS = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("file", PLANS, ids=lambda file: file.stem)
 def test_what_once_broke_holds(file: Path) -> None:
     report = simulate(Plan.from_json(json.loads(file.read_text())))

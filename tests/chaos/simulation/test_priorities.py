@@ -6,8 +6,6 @@ import pytest
 
 from tests.chaos.simulation.stage import Stage
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def stage():

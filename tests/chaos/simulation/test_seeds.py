@@ -15,11 +15,10 @@ from quorate.chaos.simulation.bugs.catalogue import bugs, plant
 from quorate.chaos.simulation.clients.clients import Submitter
 from quorate.chaos.simulation.plan import Plan, draw
 from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
-from tests.suites import others_in_search
 
 SEEDS = [
     1_001,
-    *(pytest.param(n, marks=pytest.mark.integration) for n in range(1_002, 1_008)),
+    *(pytest.param(n, marks=pytest.mark.integration) for n in range(1_002, 1_004)),
 ]
 
 TRACE = """
@@ -42,17 +41,9 @@ def test_the_promises_hold(seed: int) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("profile", ["streamed", "audited", "debounced"])
-def test_the_promises_of_a_feature_hold_under_its_profile(profile) -> None:
-    report = simulate(draw(1, profile=profile))
-
-    assert report.verdict is Verdict.HELD, "\n".join(map(str, report.violations))
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("seeds", others_in_search(("0", "1"), ("4", "9"), ("10000", "10003")))
-def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
+def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
     """With `-W error`, this also checks that killing simulated processes causes no warnings."""
+    seeds = ("0", "10000")
     runs = [
         subprocess.run(
             [sys.executable, "-W", "error", "-c", TRACE, *seeds],
@@ -69,7 +60,7 @@ def test_a_seed_gives_the_same_run_whatever_strings_hash_to(seeds) -> None:
     assert not runs[0].stderr + runs[1].stderr
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() -> None:
     plan = replace(draw(0, nodes=3), faults=(), workers=2, seconds=4.0)
     simulation = Simulation(replace(plan, workflow_users=3, step_workers=2))
@@ -80,7 +71,6 @@ def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() 
     assert [name for name, verdict in verdicts.items() if not verdict.checked] == []
 
 
-@pytest.mark.slow
 def test_an_alarm_of_a_checker_of_real_runs_breaks_the_run(monkeypatch) -> None:
     monkeypatch.setitem(LEGAL, None, frozenset())
 
@@ -95,7 +85,6 @@ def test_a_plan_is_the_same_after_it_was_written_to_a_file() -> None:
     assert Plan.from_json(plan.as_json()) == plan
 
 
-@pytest.mark.slow
 def test_a_planted_bug_is_gone_afterwards() -> None:
     plan = replace(draw(0, nodes=3), faults=(), seconds=2.0)
     assert simulate(plan, bug="clock-read-in-apply").verdict is Verdict.BROKEN

@@ -29,7 +29,6 @@ def leader_names(stage):
     return [name for name, _ in stage.leaders()]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("sync_seconds", "within"), [(0.1, 8.0), (1.0, 4.0), (4.5, 10.0)])
 def test_a_leader_with_a_slow_disk_gives_way(stage, sync_seconds, within, caplog):
     slow = stage.form()
@@ -58,7 +57,6 @@ def test_a_client_that_waits_for_each_reply_is_enough_to_notice_it(stage):
     assert slow.name not in leader_names(stage)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("slow_followers", [1, 2])
 def test_the_leader_stays_if_no_majority_is_faster(stage, slow_followers):
     leader = stage.form()
@@ -107,7 +105,6 @@ def test_a_node_says_that_its_disk_is_too_slow_for_requests(sync_seconds, is_too
         assert node.replica.status().is_disk_too_slow is is_too_slow
 
 
-@pytest.mark.slow
 def test_a_node_that_writes_nothing_more_does_not_stay_too_slow(stage):
     leader = stage.form()
     follower, _ = stage.others(leader)

@@ -14,9 +14,12 @@ from quorate.chaos.simulation.runner import CONVERGENCE_SECONDS
 from tests.chaos.simulation.stock import StockCluster, StockNode, own_journals
 
 # pysyncobj leaves its dump files open, and Python warns when they are collected.
-pytestmark = pytest.mark.filterwarnings(
-    "ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"
-)
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings(
+        "ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"
+    ),
+]
 
 MakeStock = Callable[..., StockCluster]
 
@@ -40,7 +43,6 @@ def make() -> Iterator[MakeStock]:
     gc.collect()
 
 
-@pytest.mark.slow
 def test_d1_a_snapshot_on_its_way_commits_what_nobody_else_has(
     make: MakeStock, tmp_path: Path
 ) -> None:
@@ -65,7 +67,6 @@ def test_d1_a_snapshot_on_its_way_commits_what_nobody_else_has(
     assert "applied entries agree" in {violation.rule for violation in stock.judge.violations}
 
 
-@pytest.mark.slow
 def test_d2_a_reset_connection_and_one_crash_lose_what_was_acknowledged(make: MakeStock) -> None:
     guilty = [seed for seed in range(5) if rules_broken_by_a_reset(make, seed)]
 
@@ -88,7 +89,6 @@ def test_d5_a_commit_index_is_trusted_beyond_the_log(make: MakeStock) -> None:
     assert stock.judge.violations[0].rule == "the commit index is within the log"
 
 
-@pytest.mark.slow
 def test_d11_a_divergent_log_is_mended_one_entry_a_heartbeat(make: MakeStock) -> None:
     stock = make(3, latency=(0.001, 0.002))
     old = stock.elect()

@@ -26,7 +26,7 @@ SEED = 3
 ROW = Row("client", "submit", {"id": "a"}, "r", 1.0, float("inf"), Type.INFO)
 
 
-@pytest.mark.search
+@pytest.mark.faults
 async def test_a_short_soak_holds(free_port: int) -> None:
     place = ClusterSite(http_port=free_port, raft_port=free_port)
 

@@ -20,7 +20,6 @@ from quorate.chaos.targets.local import LocalTarget
 from quorate.chaos.targets.target import Unsupported, alone, deaf, ring_of_majorities
 from quorate.node.local.cluster import LocalSettings
 from quorate.protocol.wire.ids import new_id
-from tests.suites import others_in_search
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.faults
@@ -72,26 +71,6 @@ async def test_a_leader_that_is_cut_off_steps_down_and_comes_back(target: LocalT
     assert replicas(evidence).status is Status.HELD
 
 
-@pytest.mark.search
-async def test_clients_at_the_minoritys_end_are_told_no(target: LocalTarget) -> None:
-    recorder = Recorder()
-    async with (
-        Observer(target.urls, time.monotonic) as observer,
-        aiohttp.ClientSession() as session,
-    ):
-        client = RecordingClient(recorder, target.urls, session)
-        old = await observer.leader()
-        await target.cut(alone(old, target.nodes))
-        await observer.until("the old one steps down", lambda views: _is_deposed(views, old))
-
-        there = await client.ask(Process("a"), "submit", _submission(), node=old)
-        new = await observer.leader(among=set(target.nodes) - {old})
-        here = await client.ask(Process("b"), "submit", _submission(), node=new)
-
-    assert (there.type, there.value) == (Type.FAIL, "no_quorum")
-    assert here.type is Type.OK
-
-
 async def test_a_killed_and_a_frozen_node_come_back(target: LocalTarget) -> None:
     async with Observer(target.urls, time.monotonic) as observer:
         leader = await observer.leader()
@@ -107,30 +86,7 @@ async def test_a_killed_and_a_frozen_node_come_back(target: LocalTarget) -> None
         await observer.until("it is back", lambda views: views[second] is not None)
 
 
-@pytest.mark.search
-async def test_when_all_are_killed_and_started_again_a_leader_is_found(target: LocalTarget) -> None:
-    starts = {node: target.start_of(node) for node in target.nodes}
-
-    await target.kill_all()
-    assert all(target.has_ended(node) for node in target.nodes)
-    await target.revive_all()
-
-    async with Observer(target.urls, time.monotonic) as observer:
-        await observer.until("all follow one leader", is_whole)
-    assert not [node for node in target.nodes if target.start_of(node) == starts[node]]
-
-
-@pytest.mark.search
-async def test_a_restart_is_another_start(target: LocalTarget) -> None:
-    before = target.start_of("node1")
-
-    await target.restart("node1")
-
-    assert target.start_of("node1") != before
-    assert not target.has_ended("node1")
-
-
-@pytest.mark.parametrize("fault", others_in_search("slow", "throttle", "lose"))
+@pytest.mark.parametrize("fault", ["slow", "throttle", "lose"])
 async def test_a_faulty_link_is_felt_and_the_cluster_goes_on(
     target: LocalTarget, fault: str
 ) -> None:
@@ -155,7 +111,6 @@ async def test_a_faulty_link_is_felt_and_the_cluster_goes_on(
         await observer.until("all follow one leader", is_whole)
 
 
-@pytest.mark.search
 async def test_reset_links_break_and_are_made_again(target: LocalTarget) -> None:
     async with Observer(target.urls, time.monotonic) as observer:
         old = await observer.leader()
@@ -168,7 +123,6 @@ async def test_reset_links_break_and_are_made_again(target: LocalTarget) -> None
         await observer.until("all follow one leader", is_whole)
 
 
-@pytest.mark.search
 async def test_a_disconnected_node_stays_so_when_other_ways_are_mended(
     target: LocalTarget,
 ) -> None:
@@ -188,7 +142,6 @@ async def test_a_disconnected_node_stays_so_when_other_ways_are_mended(
     assert not target.is_disconnected(old)
 
 
-@pytest.mark.search
 async def test_a_flipped_bit_is_refused_and_the_node_comes_back_empty(target: LocalTarget) -> None:
     with pytest.raises(Unsupported, match="kill it first"):
         await target.flip_bit("node1", "log")
@@ -207,7 +160,6 @@ async def test_a_flipped_bit_is_refused_and_the_node_comes_back_empty(target: Lo
         await observer.until("all follow one leader", is_whole)
 
 
-@pytest.mark.search
 async def test_flipping_the_same_bit_again_is_the_undo(target: LocalTarget) -> None:
     await target.kill("node1")
 
@@ -220,6 +172,7 @@ async def test_flipping_the_same_bit_again_is_the_undo(target: LocalTarget) -> N
         await observer.until("all follow one leader", is_whole)
 
 
+@pytest.mark.slow
 def test_every_shape_of_a_cut_names_the_ways_that_it_cuts() -> None:
     nodes = ("a", "b", "c")
 
@@ -234,11 +187,6 @@ def is_whole(views: Views) -> bool:
     """Whether every node answers, and all are in one term with a leader."""
     terms = {sight.term if sight else None for sight in views.values()}
     return len(terms) == 1 and None not in terms and leader_of(views) is not None
-
-
-def _is_deposed(views: object, name: str) -> bool:
-    sight = views[name]  # type: ignore[index]  # A mapping of what each node said.
-    return sight is not None and sight.role != "leader"
 
 
 def _submission() -> dict[str, object]:

@@ -1,12 +1,9 @@
 """Disks that lose their unsynced writes, or everything."""
 
-import pytest
-
 from quorate.base.errors import OutcomeUnknown
 from tests.chaos.simulation.stage import engine
 
 
-@pytest.mark.slow
 def test_no_commit_index_is_trusted_beyond_the_log(make_stage):
     """D5. All nodes lose power after a batch of entries is written but before it is synced."""
     for milliseconds in (10, 30, 60, 90, 120):
@@ -35,7 +32,6 @@ def test_no_commit_index_is_trusted_beyond_the_log(make_stage):
         stage.verify()
 
 
-@pytest.mark.slow
 def test_a_wiped_disk_neither_votes_nor_counts(stage):
     """An isolated node and a node with a wiped disk are not a majority of three."""
     leader = stage.form()

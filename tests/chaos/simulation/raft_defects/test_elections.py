@@ -9,7 +9,6 @@ from quorate.cluster.raft.interfaces import Timing
 from tests.chaos.simulation.stage import Stage, engine
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "how",
     [
@@ -65,7 +64,6 @@ def test_a_leader_without_a_majority_stops_in_time(stage):
     stage.verify()
 
 
-@pytest.mark.slow
 def test_a_leader_that_is_deaf_is_succeeded_in_time(stage):
     """The leader can send but not receive."""
     leader = stage.form()
@@ -85,7 +83,6 @@ def test_a_leader_that_is_deaf_is_succeeded_in_time(stage):
     stage.verify()
 
 
-@pytest.mark.slow
 def test_a_follower_that_is_deaf_to_its_leader_deposes_nobody(stage):
     """One follower does not hear the leader, but hears all other nodes."""
     leader = stage.form()
@@ -101,7 +98,6 @@ def test_a_follower_that_is_deaf_to_its_leader_deposes_nobody(stage):
     stage.verify()
 
 
-@pytest.mark.slow
 def test_a_ring_of_one_way_cuts_inflates_no_term(stage):
     """D12. Each node can send to one neighbour only, and receive only from the other."""
     stage.form()
@@ -115,7 +111,6 @@ def test_a_ring_of_one_way_cuts_inflates_no_term(stage):
     stage.verify()
 
 
-@pytest.mark.slow
 def test_a_node_in_silent_isolation_inflates_no_term_and_deposes_nobody(stage):
     """A follower is isolated for 20 s, with its connections open, and returns."""
     leader = stage.form()

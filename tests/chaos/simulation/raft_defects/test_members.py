@@ -1,13 +1,10 @@
 """Changes of the members."""
 
-import pytest
-
 from quorate.base.errors import ChangeRefused, NotCommitted, OutcomeUnknown
 from quorate.cluster.replica import Replica
 from tests.chaos.simulation.stage import engine
 
 
-@pytest.mark.slow
 def test_members_change_one_at_a_time(make_stage):
     """D3. A leader in the minority of a partition is asked to remove the majority's nodes."""
     stage = make_stage(nodes=5)

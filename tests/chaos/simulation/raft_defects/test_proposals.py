@@ -18,7 +18,6 @@ from quorate.cluster.state_machine.tasks.commands import Complete, Submit
 from tests.chaos.simulation.stage import engine
 
 
-@pytest.mark.slow
 def test_a_forwarded_command_ends_whatever_happens_to_the_link(stage):
     """The link breaks with a command in flight, returns after 0.1 s, then fails forever."""
     leader = stage.form()
@@ -188,7 +187,6 @@ def test_a_poisonous_command_halts_all_nodes_and_wedges_none(stage, monkeypatch)
     stage.verify()
 
 
-@pytest.mark.slow
 def test_an_answer_to_an_earlier_request_reaches_no_later_one_after_a_restart(make_stage):
     """A follower restarts while the paused leader still has its old command."""
     committed_old = 0

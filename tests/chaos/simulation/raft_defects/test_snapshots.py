@@ -93,7 +93,6 @@ def test_a_snapshot_newer_than_the_beginning_of_the_log_keeps_the_tail(stage):
     stage.verify()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("harm", ["emptied", "missing", "flipped"])
 def test_a_damaged_snapshot_stops_the_node_and_is_named(make_stage, harm):
     """D6. A node's snapshot is unreadable, and its log alone cannot rebuild the state."""

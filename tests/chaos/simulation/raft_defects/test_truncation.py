@@ -13,7 +13,6 @@ PAYLOAD = b"." * 300
 SMALL_BATCH_BYTES = 2_000  # The size of six payloads: a long log needs many messages.
 
 
-@pytest.mark.slow
 def test_entries_sent_again_truncate_nothing(make_stage, monkeypatch):
     """D2. Two rejections make the leader send the same entries twice. Then the leader dies."""
     monkeypatch.setattr(replicating_module, "BATCH_BYTES", SMALL_BATCH_BYTES)
@@ -49,7 +48,6 @@ def test_entries_sent_again_truncate_nothing(make_stage, monkeypatch):
     stage.verify()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("batch", "latency"),
     [
@@ -89,7 +87,6 @@ def test_what_was_in_flight_on_a_broken_link_is_sent_again_and_nothing_is_lost(
         stage.verify()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("entries", [50, 200, pytest.param(800, marks=pytest.mark.integration)])
 def test_divergent_entries_rejoin_within_two_seconds(stage, entries):
     """D11. An isolated leader and its successor each append the same number of entries."""

@@ -1,4 +1,4 @@
-"""The archive in simulated clusters. `test_bugs.py` hunts its planted bugs."""
+"""The archive in simulated clusters."""
 
 from dataclasses import replace
 
@@ -7,8 +7,9 @@ import pytest
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import Verdict, simulate
 
+pytestmark = pytest.mark.integration
 
-@pytest.mark.slow
+
 def test_archived_tasks_outlast_faults():
     report = simulate(replace(draw(7, profile="archive"), block_rows=2))
 

@@ -37,7 +37,6 @@ DAMAGED = replace(
 FULL = replace(ALONE, faults=(Fault(1.0, "refuse_packs", ("node1",)),))
 
 
-@pytest.mark.slow
 def test_a_new_member_and_a_node_that_lost_its_packs_get_all_bodies():
     report = simulate(DAMAGED)
 
@@ -46,7 +45,7 @@ def test_a_new_member_and_a_node_that_lost_its_packs_get_all_bodies():
     assert wanted <= {name for name, count in report.counters.items() if count}
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("plan", "bug", "rule"),
     [
