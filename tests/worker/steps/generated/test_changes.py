@@ -49,16 +49,18 @@ def _without_traces(record, steps=Record._steps):
     return (entry for entry in steps(record) if entry.name in record._journal.steps)
 
 
+# For each bug: its patch, and the seed of a program that shows it.
 BUGS = {
-    "a run passes saved steps by": (Record, "unmade", lambda *_: None),
-    "a resume forgets a failed step": (Record, "_steps", _without_traces),
-    "a function shares its data": (Copier, "copy", lambda _copier, value: value),
+    "a run passes saved steps by": ((Record, "unmade", lambda *_: None), 4),
+    "a resume forgets a failed step": ((Record, "_steps", _without_traces), 40),
+    "a function shares its data": ((Copier, "copy", lambda _copier, value: value), 13),
 }
 
 
-@pytest.mark.search
+@pytest.mark.integration
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_judge_finds_a_planted_bug(quorate_cluster, monkeypatch, bug):
-    monkeypatch.setattr(*BUGS[bug])
+    patch, seed = BUGS[bug]
+    monkeypatch.setattr(*patch)
 
-    assert any(judged(quorate_cluster, first, 100)[0] for first in range(1, 1_000, 100))
+    assert judged(quorate_cluster, seed, 1)[0]

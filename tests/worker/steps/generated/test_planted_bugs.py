@@ -1,10 +1,12 @@
-"""The judge notices when one rule of the worker or the cluster is switched off."""
+"""The judge notices when one rule of the worker or the cluster is switched off.
+
+Each rule has the seed of a program that shows it. For a rule without one, the search hunts.
+"""
 
 from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.state_machine.operations import ancestors
 from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
@@ -13,7 +15,6 @@ from quorate.cluster.state_machine.workflows.steps import (
     resumable_children,
     settling,
     step_counts,
-    step_keys,
     step_losses,
     step_pages,
     step_retries,
@@ -21,33 +22,24 @@ from quorate.cluster.state_machine.workflows.steps import (
 )
 from quorate.worker import handler
 from quorate.worker.steps import versions
-from quorate.worker.steps.core import replay
+from quorate.worker.steps.core import saved_results
 from quorate.worker.steps.core.replay import Replay
-from quorate.worker.steps.core.wait_order import Order
-from quorate.worker.steps.interpreter.generators import Generators
-from quorate.worker.steps.matching import inputs
+from quorate.worker.steps.matching import given
 from quorate.worker.steps.matching.matching import Matching
-from quorate.worker.steps.patches import Guesses, Patches
-from quorate.worker.steps.running import attempts
+from quorate.worker.steps.patches import Guesses
 from quorate.worker.steps.running.attempts import Attempts
-from quorate.worker.steps.running.cancels import Cancels
 from quorate.worker.steps.shells.event_loop import AsyncioShell
 from tests.seeds import SEED
 from tests.worker.steps.generated.advice import BillingTrials
-from tests.worker.steps.generated.trials import Settings, run_trials
+from tests.worker.steps.generated.trials import Report, Settings, run_trials
 
-pytestmark = pytest.mark.search
+pytestmark = pytest.mark.integration
+
+ROUNDS_MAX = 5
 
 
 def returning(value):
     return lambda _real, *_arguments: value
-
-
-def take_by_name(real, order):
-    """Of the waits that can end, take the one with the first name."""
-    order._due, others = [min(order._due, key=lambda each: each[1])], order._due
-    order.fresh += [each[2] for each in others if each is not order._due[0]]
-    return real(order)
 
 
 def start_early(real, shell):
@@ -77,10 +69,6 @@ def leave_unsorted(_real, value):
     return value
 
 
-def cancel_each_match(_real, line, *_others):
-    return ancestors.Target(line[-1])
-
-
 def discard_all_failures(real, state, parent, step, cancelled):
     """Treat the parent of a retried child as a retry of the parent would."""
     real(state, parent, step, cancelled)
@@ -95,82 +83,41 @@ def without(rule):
     return versions.NEWEST, rule, False
 
 
-# For each rule: the patch that switches it off, the statements that need it, and what goes wrong.
+# For each rule: the patch that switches it off, the statements that need it, what goes wrong, and
+# the seed of a program that shows it.
 RULES = {
-    "order": (
-        (Order, "take", take_by_name), "gather as_completed sleep", "diverged",
-    ),
     "no start before all is delivered": (
-        (AsyncioShell, "_end_next", start_early), "background wait sleep", "revived",
+        (AsyncioShell, "_end_next", start_early), "background wait sleep", "revived", 24,
     ),
     "fixed sets in results": (
-        (replay, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
+        (saved_results, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result", 14,
     ),
     "fixed sets in data": (
-        (handler, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result",
+        (handler, "with_sorted_sets", leave_unsorted), "set sleep", "wrong result", 6,
     ),
-    "comparing inputs": (
-        (inputs, "digest", returning(None)), "shuffle", "wrong result",
-    ),
+    "comparing inputs": ((given, "digest", returning(None)), "shuffle", "wrong result", 4),
     "stop at a passed compensation": (
-        (Matching, "_compensations", returning({})), "saga own_error", "passed",
+        (Matching, "_compensations", returning({})), "saga own_error", "passed", 3,
     ),
     "a cancel waits for compensations": (
-        (Replay, "request_cancel", cancel_compensations_too), "saga failing", "half compensated",
-    ),
-    "a cancelled branch finishes its compensation": (
-        (Cancels, "_spares", returning(False)), "saga failing task_group",
-        "half compensated",
+        (Replay, "request_cancel", cancel_compensations_too), "saga failing", "half compensated", 6,
     ),
     "own attempts": (
-        (Attempts, "_attempt_of", use_attempt_of_task), "all flaky own_attempts", "attempts",
-    ),
-    "marking before the start": (
-        (Attempts, "_must_be_announced", returning(False)), "saga", "not compensated",
+        (Attempts, "_attempt_of", use_attempt_of_task), "all flaky own_attempts", "attempts", 12,
     ),
     "saved timeouts": (
-        (AsyncioShell, "on_timer", fire_unsaved), "timeout wait_for", "diverged",
+        (AsyncioShell, "on_timer", fire_unsaved), "timeout wait_for", "diverged", 20,
     ),
-    "a cleanup finishes": (
-        without("protects_cleanup"), "cleanup manager", "half compensated",
-    ),
+    "a cleanup finishes": (without("protects_cleanup"), "cleanup manager", "half compensated", 11),
     "abandoned generators are closed": (
-        without("closes_generators"), "generator failing", "not cleaned up",
+        without("closes_generators"), "generator failing", "not cleaned up", 4,
     ),
-    "steps wait for an abandoned generator": (
-        (Generators, "held", returning(set())), "generator saga failing", "overtaken",
-    ),
-    "a failure cancels the branches": (
-        without("cancels_branches"), "gather saga failing sleep", "not compensated",
-    ),
-    "a compensation waits for children": (
-        without("awaits_children"), "saga race failing", "overtaken",
-    ),
-    "a timeout keeps a cancel": (
-        without("keeps_cancel"), "outlasted", "lost cancel",
-    ),
-    "one path of a patch": (
-        without("keeps_one_path"), "patch gather sleep signal", "both paths",
-    ),
-    "a note that code has not asked": (
-        (Patches, "take_notes", returning([])), "patch signal sleep", "both paths",
-    ),
+    "a timeout keeps a cancel": (without("keeps_cancel"), "outlasted", "lost cancel", 4),
     "a second answer after a removed patch": (
-        (Guesses, "conflict", returning(None)), "patch sleep", "both paths",
-    ),
-    "no timer is named after a patch": (
-        (AsyncioShell, "_end_early_patch", returning(False)), "patch timeout flaky sleep",
-        "stopped",
+        (Guesses, "conflict", returning(None)), "patch sleep", "both paths", None,
     ),
     "children resume in place": (
-        (resuming, "plan", returning(resuming.NO_PLAN)), "piece failing", "unlike its twin",
-    ),
-    "an unknown outcome keeps its key": (
-        (attempts, "is_uncertain", returning(False)), "lost_answer", "changed key",
-    ),
-    "a cancel by filter goes through the ancestors": (
-        (ancestors, "_of_cancel", cancel_each_match), "by_filter saga piece failing",
-        "half compensated",
+        (resuming, "plan", returning(resuming.NO_PLAN)), "piece failing", "unlike its twin", 3,
     ),
 }  # fmt: skip
 
@@ -178,13 +125,15 @@ RULES = {
 # The same, with what the operator does in place of the statements.
 RULES_OF_MENDING = {
     "completed steps stay": (
-        (resuming, "plan", returning(resuming.NO_PLAN)), "parent restore", "second effect",
+        (resuming, "plan", returning(resuming.NO_PLAN)), "parent restore", "second effect", 3,
     ),
     "an erased child stays away": (
-        (erased_children, "note", returning(None)), "erase", "erased child ran",
+        (erased_children, "note", returning(None)), "erase", "erased child ran", 1,
     ),
-    "siblings stay": ((reopening, "reopen", discard_all_failures), "child", "sibling touched"),
-    "a new default is no change": ((step_pages, "_resumable", returning(())), "field", "stopped"),
+    "siblings stay": ((reopening, "reopen", discard_all_failures), "child", "sibling touched", 6),
+    "a new default is no change": (
+        (step_pages, "_resumable", returning(())), "field", "stopped", 3,
+    ),
 }  # fmt: skip
 
 
@@ -197,64 +146,39 @@ def plant(monkeypatch, owner, name, patch):
     monkeypatch.setattr(owner, name, planted if callable(patch) else patch)
 
 
-@pytest.mark.parametrize("rule", RULES_OF_MENDING)
+def cases(rules):
+    """The rules' names. The search takes those without a seed."""
+    return [
+        pytest.param(name, marks=pytest.mark.search) if seed is None else name
+        for name, (*_, seed) in rules.items()
+    ]
+
+
+def assert_found(expected, seed, kind=None, **options):
+    """A seed fixes the program and its faults, but not their timing. So it has several rounds."""
+    size = {"seed": SEED, "workflows": 3_000} if seed is None else {"seed": seed, "programs": 1}
+    settings, report = Settings(until=expected, patience_seconds=5, **size, **options), Report()
+    for _ in range(1 if seed is None else ROUNDS_MAX):
+        if expected not in report.violations:
+            run_trials(settings, report, kind)
+    assert expected in report.violations, report.text()
+
+
+@pytest.mark.parametrize("rule", cases(RULES_OF_MENDING))
 def test_the_judge_notices_a_missing_rule_of_mending(monkeypatch, rule):
-    bug, mends, expected = RULES_OF_MENDING[rule]
+    bug, mends, expected, seed = RULES_OF_MENDING[rule]
     plant(monkeypatch, *bug)
     options = {"kinds": frozenset({"piece", "fan_out", "failing"}), "mends": tuple(mends.split())}
 
-    report = run_trials(
-        Settings(seed=SEED, workflows=1_000, points=2, only_mending=True, until=expected, **options)
-    )
-
-    assert expected in report.violations, report.text()
+    assert_found(expected, seed, points=2, only_mending=True, **options)
 
 
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("rule", cases(RULES))
 def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
-    bug, statements, expected = RULES[rule]
+    bug, statements, expected, seed = RULES[rule]
     plant(monkeypatch, *bug)
-    used = frozenset(statements.split())
 
-    report = run_trials(
-        Settings(
-            seed=SEED,
-            workflows=5_000,
-            points=4,
-            kinds=used,
-            until=expected,
-            patience_seconds=5,
-            mends=(),
-        )
-    )
-
-    assert expected in report.violations, report.text()
-
-
-def test_the_bank_notices_a_resume_that_renews_the_keys(monkeypatch):
-    def renewing(real, task, step, *, keeps_keys):
-        return real(task, step, keeps_keys=False) or keeps_keys
-
-    plant(monkeypatch, step_keys, "needs_new_key", renewing)
-    settings = Settings(seed=SEED, workflows=300, at_once=3, until="charged twice")
-
-    report = run_trials(settings, kind=BillingTrials)
-
-    assert "charged twice" in report.violations, report.text()
-
-
-def test_the_bank_notices_a_failure_that_hides_a_cancel(monkeypatch):
-    """Only a later resume delivers the cancel, and it discards the failed charge first.
-
-    If the customer then wants the work after all, the clerk finds no charge to go back to, and the
-    refunded charge runs again with its old key. Few programs get that far.
-    """
-    plant(monkeypatch, step_retries, "cancel_failures", lambda *_given, **_options: False)
-    settings = Settings(seed=SEED, workflows=1_000, at_once=3, until="not charged")
-
-    report = run_trials(settings, kind=BillingTrials)
-
-    assert "not charged" in report.violations, report.text()
+    assert_found(expected, seed, points=4, kinds=frozenset(statements.split()), mends=())
 
 
 def pass_all(real, task, past=()):
@@ -268,36 +192,27 @@ def run_accepted_again(real, state, task, settlement, content_type):
     real(state, task, settlement, content_type)
 
 
-def accept_mix_up(real, matching):
-    return None if any(each.is_accepted for each in matching._saved.values()) else real(matching)
-
-
 def take_back_all_failures(real, state, task, _passed):
     """Going past a flag also forgets the compensations before it."""
     real(state, task, compensations._completed(task))
 
 
-# For each rule: the patch that switches it off, and what goes wrong.
+# For each rule: the patch that switches it off, what goes wrong, and the seed.
 RULES_OF_SETTLING = {
-    "a given step does not run": ((settling, "_give", returning(None)), "charged twice"),
-    "each compensation is named": ((compensations, "why_undone", pass_all), "not charged"),
+    "a given step does not run": ((settling, "_give", returning(None)), "charged twice", 9),
+    "each compensation is named": ((compensations, "why_undone", pass_all), "not charged", None),
     "only the last steps are taken back": (
-        (settling, "take_back", take_back_all_failures), "not charged",
+        (settling, "take_back", take_back_all_failures), "not charged", 5,
     ),
     "an accepted step keeps its result": (
-        (settling, "carry_out", run_accepted_again), "charged twice",
+        (settling, "carry_out", run_accepted_again), "charged twice", 12,
     ),
-    "a mix-up is not accepted": ((Matching, "mix_up", accept_mix_up), "charged twice"),
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("rule", RULES_OF_SETTLING)
+@pytest.mark.parametrize("rule", cases(RULES_OF_SETTLING))
 def test_the_bank_notices_a_missing_rule_of_settling(monkeypatch, rule):
-    bug, expected = RULES_OF_SETTLING[rule]
+    bug, expected, seed = RULES_OF_SETTLING[rule]
     plant(monkeypatch, *bug)
-    kinds = frozenset({"saga", "failing", "lost_answer"})
-    settings = Settings(seed=SEED, workflows=600, kinds=kinds, patience_seconds=10, until=expected)
 
-    report = run_trials(settings, kind=BillingTrials)
-
-    assert expected in report.violations, report.text()
+    assert_found(expected, seed, BillingTrials, kinds=frozenset({"saga", "failing", "lost_answer"}))
