@@ -15,6 +15,7 @@ import pytest
 from quorate import Context, task
 from quorate.conversion.hints import syntax_of
 from quorate.worker.kept_values import kept
+from tests.conditions import only_if
 from tests.conversion import annotated_handlers
 from tests.conversion.annotated_handlers import Price, pay, remind, unknown
 
@@ -72,7 +73,7 @@ type Tree[T] = T | list[Tree[T]]
 """
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at once")
+@only_if(sys.version_info >= (3, 14))  # Before, annotations are evaluated at once.
 def test_annotations_may_refer_to_later_names_without_quotes():
     module = {"__name__": "shop"}
     exec(compile(NEWER_PYTHON, "shop.py", "exec", dont_inherit=True), module)  # noqa: S102

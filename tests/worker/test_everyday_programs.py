@@ -186,15 +186,8 @@ atexit.register(lambda: print(client.submit("noop").status()))
 
 @pytest.mark.parametrize(
     "program",
-    [
-        HOOK_BEFORE_CLIENT,
-        pytest.param(
-            FIRST_CALL_IN_HOOK,
-            marks=pytest.mark.skipif(
-                sys.version_info >= (3, 12), reason="Python starts no threads in exit hooks"
-            ),
-        ),
-    ],
+    # From 3.12 on, Python starts no threads in exit hooks.
+    [HOOK_BEFORE_CLIENT, *[FIRST_CALL_IN_HOOK] * (sys.version_info < (3, 12))],
 )
 def test_an_exit_hook_may_submit_a_task(quorate_cluster: MemoryCluster, program: str) -> None:
     url = quorate_cluster.url.replace("127.0.0.1", "localhost")
