@@ -42,7 +42,7 @@ RUN_CPU_SECONDS_MAX = 30  # With some bugs, a run never ends.
 GROUP_CASES_MAX = 60  # The table is saved after each group.
 SCREENED_CASES_MIN = 3  # For fewer cases, screening costs more than it saves.
 # A node that fails with one of these shows that the bug's patch no longer fits the source.
-STALE_PATCH = re.compile(r"\b(TypeError|AttributeError|NameError)\b")
+STALE_PATCH = re.compile(r"TypeError|NameError|(?<!'NoneType' object )has no attribute")
 
 
 class Round(NamedTuple):
