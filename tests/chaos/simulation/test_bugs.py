@@ -27,7 +27,7 @@ from tests.chaos.simulation.bug_scenarios import (
 @pytest.mark.integration
 def test_the_hunt_replaces_a_scenario_that_fails_and_keeps_the_others(tmp_path: Path) -> None:
     failing = Record(Scenario(0, Faults.NONE, seconds=1), "a rule")
-    hunted, rare, other = Case("keys-not-remembered"), Case("forget-votes"), Case("gaps-hidden")
+    hunted, rare, other = Case("tenants-flooded"), Case("forget-votes"), Case("gaps-hidden")
     idle = failing._replace(scenario=failing.scenario._replace(seconds=0))
     file = tmp_path / "table.csv"
     write_table({hunted: idle, rare: failing, other: failing, Case("deleted"): failing}, file)
