@@ -1,14 +1,12 @@
 """Generated deployments keep an agent's past, and the ledger notices each rule that is missing."""
 
-import random
-
 import pytest
 
 from quorate.pydantic_ai.calls import Call
 from quorate.pydantic_ai.runs import DurableAgentRun
 from quorate.pydantic_ai.usage import Spending
 from quorate.worker.steps.conditions import Deadline
-from tests.pydantic_ai.deployments import programs, trial
+from tests.pydantic_ai.deployments import trial
 from tests.seeds import SEED
 
 pytestmark = pytest.mark.integration
@@ -22,33 +20,24 @@ def test_no_deployment_changes_the_past(seeds):
         assert not ledger.faults, "\n".join(ledger.lines)
 
 
-@pytest.mark.search
 @pytest.mark.parametrize(
-    "rules",
+    ("rules", "seed"),
     [
-        [(DurableAgentRun, "_objection")],
-        [(DurableAgentRun, "check_error")],
-        [(DurableAgentRun, "conclude_turn")],
-        [(DurableAgentRun, "stop"), (Call, "_has_passed")],
-        [(Spending, "recall")],
+        pytest.param([(DurableAgentRun, "_objection")], 28, id="_objection"),
+        pytest.param([(DurableAgentRun, "check_error")], 56, id="check_error"),
+        pytest.param([(DurableAgentRun, "conclude_turn")], 69, id="conclude_turn"),
+        pytest.param([(DurableAgentRun, "stop"), (Call, "_has_passed")], 4, id="_has_passed"),
+        pytest.param([(Spending, "recall")], 1, id="recall"),
     ],
-    ids=lambda rules: rules[-1][1],
 )
-def test_the_ledger_notices_a_planted_bug(monkeypatch, rules):
+def test_the_ledger_notices_a_planted_bug(monkeypatch, rules, seed):
     for owner, name in rules:
         monkeypatch.setattr(owner, name, lambda *_: None)
 
-    assert any(trial.run(seed).ledger.faults for seed in range(100))
+    assert trial.run(seed).ledger.faults
 
 
-@pytest.mark.search
 def test_the_ledger_notices_a_timeout_that_does_not_fire(monkeypatch):
-    def may_time_out(seed):
-        code, _plans = programs.generate(random.Random(seed))
-        is_slow = any(each["kind"] == "slow task" for each in code.tools.values())
-        return is_slow and code.agent["timeout"] == 70
-
     monkeypatch.setattr(Deadline, "limits", lambda *_: False)
-    faults = (trial.run(seed).ledger.faults for seed in filter(may_time_out, range(300)))
 
-    assert any("a timeout has not fired" in each for each in faults)
+    assert "a timeout has not fired" in trial.run(156).ledger.faults
