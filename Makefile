@@ -6,10 +6,10 @@ PYTHON ?=
 # Tests wait for a third of their time, so one more runs at once than there are processors.
 PROCESSES ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 MINUTES ?= 30
-# tests/suites.py describes the suites.
-comma := ,
-SUITE = $(if $(SLOW),quick$(comma)slow$(comma)faults,quick)
 bin := $(VENV)/bin
+# docs/internals/testing.md describes the checks.
+check := $(bin)/python -m tests.checks
+CHECK_FLAGS = $(PARTS) --processes $(PROCESSES) $(if $(RESUME),--resume)
 
 # Tests and the demo start many processes. Without saved bytecode, each would compile all sources.
 unexport PYTHONDONTWRITEBYTECODE
@@ -18,42 +18,34 @@ unexport PYTHONDONTWRITEBYTECODE
 export COMPILE_LIBRARIES := $(PYTHONDONTWRITEBYTECODE)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test integrations extended search cover check docs reference bench picture compiled wheel lock release clean
+.PHONY: help demo test test-slow test-long test-systems search check docs reference bench picture compiled wheel lock release clean
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 demo: $(VENV)/.for-use ## Run three nodes and two workers, submit tasks and kill the leader
 	@$(bin)/quorate up --nodes 3 --workers 2 --demo $(DEMO_FLAGS)
 
-test: $(VENV)/.for-development ## Run the tests on all processors; SLOW=1 adds those that take long
-	@scripts/timed 'make test' $(bin)/python -m pytest --suite=$(SUITE) \
-		--numprocesses $(PROCESSES) --maxprocesses 4 --dist worksteal $(TEST_FLAGS)
+test: $(VENV)/.for-development ## Run the quick tests, in about a minute
+	@$(check) quick $(CHECK_FLAGS)
 
-integrations: ## Run the faults, all upgrades, each other product and the optimized wheel, or PARTS='celery docker'
-extended: ## Run other Pythons, libraries and systems, Kubernetes and whole applications, or PARTS='python windows'
-integrations extended: $(VENV)/.for-development
-	@scripts/install-programs '$(VENV)' $@
-	@$(bin)/python -m pip install --quiet --disable-pip-version-check --constraint .ci/requirements.txt \
-		kubernetes-validate openapi-generator-cli 'pyright[nodejs]'
-	@PATH="$$PATH:$(abspath $(VENV))/programs" QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 scripts/docker-engine \
-		$(bin)/python -m tests.long_checks $@ $(PARTS) --processes $(PROCESSES) $(if $(RESUME),--resume)
+test-slow: ## Run the rest of the gate in .venv, or PARTS='celery django'
+test-long: ## Run everything else, in 90 minutes, or PARTS='cover planted-bugs'; RESUME=1 continues
+test-systems: ## Run the tests on Wine, an imitation of macOS and a real kubelet
+test-slow test-long test-systems: test-%: $(VENV)/.for-development
+	@scripts/install-programs '$(VENV)' $*
+	@PATH="$$PATH:$(abspath $(VENV))/programs" UV='$(abspath $(bin))/uv' \
+		QUORATE_TEST_STRICT=1 QUORATE_TEST_DOCKER=1 QUORATE_TEST_BROWSER=1 \
+		scripts/docker-engine $(check) $* $(CHECK_FLAGS)
 
 search: $(VENV)/.for-development ## Look for bugs with new seeds for MINUTES=30, and keep each failure for replay
 	@scripts/install-programs '$(VENV)'
 	@$(bin)/python -m tests.search --minutes $(MINUTES) $(SEARCH_FLAGS)
 
-cover: $(VENV)/.for-development ## Run the state machine's tests, which must cover all its lines and branches
-	@$(bin)/python -m coverage erase
-	@printf '1\n2\n' | scripts/timed 'make cover' xargs -P 2 -I % env QUORATE_TEST_SHARD=%/2 \
-		$(bin)/python -m coverage run -m pytest --quiet --suite=quick,slow $(TEST_FLAGS) tests/cluster/state_machine tests/base/values
-	@$(bin)/python -m coverage combine --quiet
-	@$(bin)/python -m coverage report
-
 check: $(VENV)/.for-development ## Check lint rules, formatting, the rules of the source and types
 	@$(bin)/ruff check .
 	@$(bin)/ruff format --check .
-	@$(bin)/python -m pytest --suite=scan $$(grep -rl --include='test_*.py' 'mark\.scan' tests)
+	@$(bin)/python -m pytest --suite=scan --quiet
 	@$(bin)/mypy
 	@if [ -x $(bin)/biome ]; then $(bin)/biome check --error-on-warnings; fi
 

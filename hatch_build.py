@@ -28,7 +28,7 @@ PARTS = ("cluster", "gateway", "node", "chaos")  # In the repository, `quorate` 
 COMPILED = "QUORATE_COMPILED"
 # pip installs the compiler apart from the newer mypy of `make check`, so compiled modules must pass
 # both. The pin is exact because mypyc makes the code that nodes run, and the rules below avoid the
-# bugs of this version. After a change, run the gate, both parts `wheel` and the benchmarks.
+# bugs of this version. After a change, run the gate, `python-3.14-wheel` and the benchmarks.
 COMPILER = ("mypy[mypyc]==1.20.2", "setuptools>=75")
 # Only the modules that process every task. The others gain little from compilation.
 STATE_MACHINE = (

@@ -93,7 +93,7 @@ def _install(directory: Path) -> None:
         return subprocess.check_output(words, cwd=directory, env=variables, text=True).strip()
 
     if shutil.which("node24", path=PATH) is None:
-        sys.exit("node24 is missing: run scripts/install-typescript .venv integrations")
+        sys.exit("node24 is missing: run scripts/install-typescript .venv long")
     (directory / "package.json").write_text('{"type": "module"}')
     archive = run(ROOT / "scripts/pack-typescript", directory)
     run("npm", "install", "--offline", "--no-audit", "--no-update-notifier", "--cache=npm", archive)

@@ -58,7 +58,8 @@ def _try(extra: str) -> tuple[str, list[str]]:
         # The tests' own libraries come last. Unlike PYTHONPATH, this holds in every subprocess.
         Path(packages, "tests.pth").write_text(DEVELOPMENT)
         pytest = (f"{venv}/bin/python", "-m", "pytest", "-p", "no:cacheprovider", "--quiet")
-        return "passed" if _succeeds(*pytest, *TESTS[extra]) else "FAILED", differences
+        tests = ("--suite=quick,slow", *TESTS[extra])
+        return "passed" if _succeeds(*pytest, *tests) else "FAILED", differences
 
 
 def _succeeds(*command: str) -> bool:

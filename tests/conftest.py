@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import gc
 import json
 import os
@@ -23,7 +22,7 @@ from quorate.base import compiled
 
 # The test process imports the Python sources instead of the compiled modules, so that tests can
 # patch functions and measure coverage. Subprocesses use whichever form is installed, as users do.
-# `make integrations` also runs the tests of the compiled modules in that form, and `.ci/run` some.
+# The long check also runs the tests of the compiled modules in that form, and the gate some.
 if os.environ.get("QUORATE_TEST_COMPILED"):
     assert compiled.is_compiled(), "nothing was compiled of these sources"
 else:
@@ -36,6 +35,7 @@ from quorate.runtime.child_process import PARENT_VARIABLE
 from quorate.runtime.once import forget_marks
 from quorate.worker.session import session
 from quorate.worker.steps.running import staying
+from tests import skips
 from tests.command_server import CommandServer
 from tests.ports import next_base
 from tests.seeds import IS_FIXED, SEED
@@ -44,6 +44,7 @@ from tests.suites import (  # noqa: F401 - pytest finds its hooks here.
     pytest_collection_modifyitems,
     pytest_configure,
     pytest_ignore_collect,
+    pytest_pycollect_makeitem,
 )
 
 # In background jobs of a shell, SIGINT is ignored, and child processes would inherit this.
@@ -95,17 +96,8 @@ def pytest_collection():
         gc.enable()
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_make_collect_report(collector):
-    """Let one process at a time import a file, so that the others find its bytecode."""
-    if not isinstance(collector, pytest.Module | pytest.Dir):
-        return (yield)
-    descriptor = os.open(collector.path, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        return (yield)
-    finally:
-        os.close(descriptor)
+def pytest_sessionstart(session):
+    session.config.pluginmanager.register(skips)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -112,8 +112,8 @@ def experiments(dice: random.Random) -> Iterator[Job]:
     return _marked(dice, "tests/chaos/test_experiments.py")
 
 
-def hunts(dice: random.Random) -> Iterator[Job]:
-    """The hunts for planted bugs, and the tests marked `search` that no other kind runs."""
+def seeds(dice: random.Random) -> Iterator[Job]:
+    """The tests marked `search` that no other kind runs."""
     return _marked(dice, "--ignore=tests/chaos/test_experiments.py", "--ignore=tests/crash")
 
 
@@ -124,7 +124,7 @@ KINDS = {
     "experiments": Kind(3, experiments),
     "crashes": Kind(2, crashes),
     "properties": Kind(1, properties),
-    "hunts": Kind(2, hunts),
+    "seeds": Kind(2, seeds),
 }
 
 

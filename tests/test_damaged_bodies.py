@@ -93,7 +93,7 @@ def runner(command_line, cluster):
     return run
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_the_runbook_brings_back_every_task(start_cluster, command_line, tmp_path):
     machine, data = history()
     state, sections = machine.state, machine.state.of(Archive).sections

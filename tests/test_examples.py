@@ -15,7 +15,7 @@ from quorate.testing.cluster import MemoryCluster
 from tests.manual.pages import ROOT, block
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_the_program_of_thumbnails_runs(
     quorate_cluster: MemoryCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -28,7 +28,7 @@ async def test_the_program_of_thumbnails_runs(
     assert second.endswith("failed: 4 pixels cannot be divided into rows of 64")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_it_takes_more_images_than_fit_into_a_request(quorate_cluster: MemoryCluster) -> None:
     quorate_cluster.serve(images.thumbnail)
 
@@ -51,7 +51,7 @@ def test_its_handler_runs_from_a_program_without_a_loop(quorate_cluster: MemoryC
     assert zlib.decompress(made) == bytes(4)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_program_of_the_readme_runs(quorate_cluster, tmp_path):
     readme = (ROOT / "README.md").read_text()
     program = tmp_path / "my_tasks.py"

@@ -142,7 +142,7 @@ def quorate(*arguments, **options):
 
 
 @on_linux
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.timeout(120)
 def test_clients_and_workers_name_the_limit_of_a_huge_value(quorate_cluster):
     command = [sys.executable, "-c", PROGRAM, quorate_cluster.url, *CALLS]
@@ -156,7 +156,7 @@ def test_clients_and_workers_name_the_limit_of_a_huge_value(quorate_cluster):
 
 
 @on_linux
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("arguments", [["t", "-"], ["--batch", "-"], ["t", "--batch", "-"]])
 def test_the_command_stops_reading_huge_input(quorate_cluster, tmp_path, arguments):
     with (tmp_path / "input").open("w+b") as file:
@@ -171,7 +171,7 @@ def test_the_command_stops_reading_huge_input(quorate_cluster, tmp_path, argumen
 
 
 @on_linux
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("start", "item", "encoding", "what"),
     [("[\n", '{"a": 1},\n', "utf-8", "the array"), ('{"a": "', "Ċ", "utf-16-le", "line 1")],
@@ -190,7 +190,7 @@ def test_the_command_stops_reading_a_huge_file_of_short_lines(
 
 
 @on_linux
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_file_may_have_100_000_columns(quorate_cluster):
     names = [f"c{number}" for number in range(100_000)]
     text = ",".join(names) + "\n" + ",".join("1" * len(names))
@@ -202,7 +202,7 @@ def test_a_file_may_have_100_000_columns(quorate_cluster):
 
 
 @on_linux
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_check_of_a_worker_counts_its_types(tmp_path):
     handlers = (f"@task('t{number}')\ndef t{number}(): pass\n" for number in range(1_001))
     (tmp_path / "many.py").write_text("from quorate import task\n" + "".join(handlers))

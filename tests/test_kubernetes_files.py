@@ -40,7 +40,7 @@ def helm(*arguments: str) -> str:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_manifests_match_the_schemas_of_kubernetes(version: str) -> None:
     schemas = pytest.importorskip(
         "kubernetes_validate", reason="the schemas are missing: pip install kubernetes-validate"
@@ -104,7 +104,7 @@ def test_the_chart_names_the_version_of_quorate() -> None:
     assert chart["appVersion"] == project["version"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_chart_with_five_nodes_names_them_all() -> None:
     options = ("--set", "nodes.replicas=5", "--set", "nodes.env.MAX_RETRIES=5")
 

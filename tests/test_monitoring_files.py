@@ -40,7 +40,7 @@ def test_no_alert_loses_the_name_of_its_cluster() -> None:
     assert re.findall(r'summary: (?!"{{ with \$labels.quorate_cluster }}).*', RULES) == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_alerts_name_their_cluster_and_keep_clusters_apart(tmp_path: Path) -> None:
     def series(name: str, instance: str, values: str, cluster: str = "") -> dict[str, str]:
         labels = f'job="quorate", instance="{instance}", quorate_cluster="{cluster}"'
@@ -109,7 +109,7 @@ def queries(file: str) -> str:
     return "\n".join(each["expr"] for panel in panels for each in panel.get("targets", ()))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_queries_of_the_grafana_dashboard_are_valid(tmp_path: Path) -> None:
     expressions = queries("grafana.json").replace("$__rate_interval", "1m").splitlines()
     rules = [

@@ -30,7 +30,7 @@ async def narrow_worker(nodes, handler, *, bytes_per_second, **settings):
 @pytest.mark.parametrize(
     ("count", "size", "mbit", "lease_seconds", "settings"),
     [
-        pytest.param(4, 300_000, 2, 6, {}, marks=pytest.mark.integration),
+        pytest.param(4, 300_000, 2, 6, {}, marks=pytest.mark.long),
         pytest.param(8, 900_000, 2, 15, {}, marks=pytest.mark.search),
         pytest.param(200, 200_000, 10, 15, {"slots": 100}, marks=pytest.mark.search),
         pytest.param(1, 4_000_000, 2, 15, {}, marks=pytest.mark.search),

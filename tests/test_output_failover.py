@@ -9,7 +9,7 @@ from quorate import Client
 VALUES = 10_000
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_emitted_values_arrive_in_order_and_once_through_a_killed_leader(
     start_cluster, tmp_path, monkeypatch
 ):

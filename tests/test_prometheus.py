@@ -19,7 +19,7 @@ from tests.waiting import wait_until
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 RULES = Path(__file__).resolve().parents[1] / "deploy" / "alerts.yml"
 # Counters of the whole cluster. No node may report a lower value than any node did before.

@@ -89,7 +89,7 @@ def test_other_code_cannot_have_a_recorded_version(empty):
     assert "the code has changed" in empty.release(status=1)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 def test_the_environment_keeps_its_sources(tmp_path):
     locating = [sys.executable, "-I", "-c", "import quorate; print(quorate.__file__)"]
     before = subprocess.check_output(locating)
@@ -101,7 +101,7 @@ def test_the_environment_keeps_its_sources(tmp_path):
     assert subprocess.check_output(locating) == before
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @pytest.mark.timeout(2400)
 def test_a_new_version_adds_one_folder_of_fixtures_that_pass_their_tests(tmp_path):
     clone = Checkout(tmp_path)

@@ -12,7 +12,7 @@ from quorate.chaos.simulation.campaign import RunSettings
 from quorate.chaos.simulation.plan import Plan
 from tests.search import WORKLOADS
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parents[1]
 # A search whose first job is the given shell script. The next job ends the search.

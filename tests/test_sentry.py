@@ -153,7 +153,7 @@ def test_each_failure_is_reported_once_with_its_own_run_and_nothing_else_is(
     assert "exited with status 3" in death["exception"]["values"][0]["value"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_each_failure_of_a_step_is_reported_and_no_suspension_is(
     quorate_cluster, command_line, client
 ):
@@ -168,7 +168,7 @@ def test_each_failure_of_a_step_is_reported_and_no_suspension_is(
     assert reports == 2 * [("ValueError", handle.id)]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_runs_share_no_scope_even_without_the_integration(quorate_cluster, command_line, client):
     setup = SETUP.replace(", QuorateIntegration()", "")
     (command_line.directory / "main.py").write_text(f"{setup}\nfrom shop import *")
@@ -181,7 +181,7 @@ def test_runs_share_no_scope_even_without_the_integration(quorate_cluster, comma
     assert (event.get("user"), crumbs_of(event), event["tags"]["shop"]) == (None, ["fail"], "north")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_worker_reports_for_processes_that_cannot_import_the_setup(
     quorate_cluster, command_line, client
 ):
@@ -208,7 +208,7 @@ hook = quorate.webhook("hook", url=os.environ["HOOK_URL"], secrets=["a" * 32], m
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("own", ["QuorateIntegration()", ""])
 def test_no_event_has_the_address_of_a_webhook(
     quorate_cluster, command_line, client, monkeypatch, own
@@ -231,7 +231,7 @@ def test_no_event_has_the_address_of_a_webhook(
     assert ("DeliveryFailed" in events, "hidden" in events) == (True, False)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(("integration", "events"), [("", 1), (", QuorateIntegration()", 3)])
 def test_only_the_integration_reports_attempts_that_are_retried(
     quorate_cluster, command_line, client, integration, events

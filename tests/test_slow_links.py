@@ -74,7 +74,7 @@ async def observer(target):
 @pytest.mark.parametrize(
     ("impair", "submit", "through"),
     [
-        pytest.param(narrow, one_of_900_kb, "follower", marks=pytest.mark.integration),
+        pytest.param(narrow, one_of_900_kb, "follower", marks=pytest.mark.long),
         (narrow, one_of_4_mb, "follower"),
         (narrow, batch_of_8_mb, "leader"),
         (narrow, batch_of_8_mb, "follower"),

@@ -17,7 +17,7 @@ async def echo(context: Context) -> None:
     await context.signal("never")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_each_waiter_gets_its_step_through_a_killed_leader(start_cluster, monkeypatch):
     monkeypatch.chdir(Path(__file__).parents[1])
     cluster = await start_cluster(nodes=3, workers=1, modules=(__name__,))

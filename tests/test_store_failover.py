@@ -9,7 +9,7 @@ from quorate import Client, WriteConflict
 WRITERS, EACH = 4, 25
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_conditional_puts_count_exactly_through_a_killed_leader_and_a_restore(
     start_cluster, command_line, tmp_path, free_port
 ):

@@ -34,7 +34,7 @@ async def tasks_of(nodes):
     return (await nodes.call("GET", "/tasks"))[1]["tasks"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("has_tokens", [False, True])
 async def test_a_client_waits_for_its_own_cluster(clusters, tmp_path, caplog, has_tokens):
     ours, other, urls = clusters
@@ -64,7 +64,7 @@ async def test_a_client_waits_for_its_own_cluster(clusters, tmp_path, caplog, ha
     assert caplog.text.count(f"not using {urls[1]}: it belongs to the cluster") == 1
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_client_follows_its_address_to_a_new_cluster(clusters):
     ours, other, urls = clusters
     async with Client(urls) as client:
@@ -78,7 +78,7 @@ async def test_a_client_follows_its_address_to_a_new_cluster(clusters):
     assert (len(await tasks_of(ours)), len(await tasks_of(other))) == (1, 0)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_worker_neither_joins_nor_believes_another_cluster(clusters, caplog):
     ours, _, urls = clusters
     opened, ear = [], Ear()
@@ -98,7 +98,7 @@ async def test_a_worker_neither_joins_nor_believes_another_cluster(clusters, cap
     assert set(opened) == {urls[0]}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_gateway_stays_with_the_cluster_of_its_first_address(clusters):
     ours, other, urls = clusters
     async with proxied(*urls) as http:
@@ -167,7 +167,7 @@ def test_what_a_process_has_left_outlives_its_clients():
         known_cluster(["outlived"]).meet("outlived", OLD)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_open_connections_and_gateways_leave_a_cluster_that_still_runs(clusters, tmp_path):
     ours, other, urls = clusters
     async with Client(urls) as client, aclosing(client.events()) as events, proxied(*urls) as http:

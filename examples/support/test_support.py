@@ -11,7 +11,7 @@ from examples.support.web import app
 from quorate import BlockingClient
 from quorate.pydantic_ai import Approval
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

@@ -46,7 +46,7 @@ def complaints(recorded, counted):
             yield f"  {changes[name]:+} {name}"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_calls_for_a_write_and_for_a_task_stay_near_the_recorded_ones():
     # A new process has no hooks or settings that other tests have left.
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("QUORATE_", "OTEL_"))}

@@ -19,7 +19,7 @@ AIRFLOW = os.environ.get("QUORATE_TEST_AIRFLOW", "")
 TASKS = 50
 
 pytestmark = [
-    pytest.mark.extended,
+    pytest.mark.long,
     pytest.mark.timeout(1_200),
     pytest.mark.skipif(not AIRFLOW, reason="scripts/test-airflow runs it"),
 ]

@@ -8,7 +8,7 @@ from quorate.celery import bindings
 from tests.celery.conftest import WAIT
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 TAP = Queue("tap", Exchange("news", "topic"), "#", auto_delete=True)
 

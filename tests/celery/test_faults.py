@@ -11,7 +11,7 @@ from celery import chord, exceptions
 from tests.celery.conftest import POOLS, WAIT, kill, needs_celery_5_7
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 LEASE_SECONDS = 3
 

@@ -9,7 +9,7 @@ from kombu.exceptions import OperationalError
 from tests.celery.conftest import WAIT
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def test_callers_do_not_wait_for_a_cluster_that_is_down(cluster, make_site):

@@ -8,7 +8,7 @@ from quorate.gateway.access.tokens import digest_of, format_token, new_token, to
 from quorate.testing.cluster import MemoryCluster
 from tests.celery.conftest import WAIT
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 NEWS = Exchange("news", "topic")
 

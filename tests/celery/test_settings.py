@@ -127,7 +127,7 @@ def test_a_prefix_that_would_not_keep_applications_apart_is_refused(free_port):
         Connection(url, transport=Transport, transport_options=options).connect()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_settings_without_effect_are_reported_once_and_without_their_values(make_site):
     site = make_site(
         broker_pool_limit=0,
@@ -149,7 +149,7 @@ def test_settings_without_effect_are_reported_once_and_without_their_values(make
     ]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_defaults_and_the_settings_of_another_backend_are_not_reported(make_site):
     site = make_site(result_backend="cache+memory://", redis_username="secret")
 

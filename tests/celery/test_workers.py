@@ -14,7 +14,7 @@ from quorate.gateway.access.tokens import digest_of, format_token, new_token, to
 from tests.celery.conftest import POOLS, WAIT
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("pool", POOLS)

@@ -32,7 +32,7 @@ def run() -> Any:
         (10, OLDEST_SERVED_VERSION, 1),
         (11, NEWEST_VERSION, 1),
         (0, NEWEST_VERSION, 6),
-        *(pytest.param(n, NEWEST_VERSION, 6, marks=pytest.mark.integration) for n in (1, 2, 3)),
+        *(pytest.param(n, NEWEST_VERSION, 6, marks=pytest.mark.long) for n in (1, 2, 3)),
     ],
 )
 def test_every_promise_holds_of_a_run_of_the_real_machine(

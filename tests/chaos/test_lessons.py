@@ -23,7 +23,7 @@ from quorate.chaos.simulation.replay.recording import Detail
 from tests.manual.pages import PAGES, ROOT, block, code, prose
 from tests.ports import next_base
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 LESSONS = [page for page in PAGES if page.startswith("docs/exercises/")]
 FIND, REPAIR = "docs/exercises/8-find-the-bug.md", "docs/exercises/10-repair-raft.md"

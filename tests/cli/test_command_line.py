@@ -63,7 +63,7 @@ def test_a_command_interrupted_while_it_is_loaded_ends_with_130(
     assert (done.returncode, done.stderr) == (130, "")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -101,7 +101,7 @@ def in_process(): on_thread()
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("output", [">&-", "<&- >&- 2>&-"])
 def test_handlers_can_print_in_a_worker_without_output(command_line, small_cluster, output):
     (command_line.directory / "printing.py").write_text(PRINTING)
@@ -119,7 +119,7 @@ def test_handlers_can_print_in_a_worker_without_output(command_line, small_clust
             process.terminate()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("output", "why"), [(">/dev/full", "No space left on device"), (">&-", "Bad file descriptor")]
 )
@@ -202,7 +202,7 @@ def test_a_taken_port_is_one_clear_sentence(
     )
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_node_in_cluster_that_is_no_member_is_reported(
     command_line: CommandLine, free_port: int, tmp_path: Path
 ) -> None:
@@ -275,7 +275,7 @@ def test_a_package_named_as_one_of_our_folders_is_nothing_to_us(
     assert command_line.run_fresh("--version", PYTHONPATH=str(tmp_path / "path")).returncode == 0
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["node.py", "cluster.py", "gateway.py", "json.py"])
 def test_a_file_in_the_working_directory_shadows_nothing_of_ours(
     command_line: CommandLine, tmp_path: Path, name: str
@@ -317,7 +317,7 @@ def test_submit_and_wait_prints_the_result(
     assert (done.returncode, done.stdout) == (0, '{"a": [1]}\n')
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_terminal_that_is_not_in_utf_8_gets_escapes(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -387,7 +387,7 @@ def test_a_task_is_shown_by_its_id(command_line: CommandLine, small_cluster: lis
     assert (task["id"], task["result"]["result"]) == (task_id, 42)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_waiting_for_a_task_that_nobody_serves_says_so(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:

@@ -263,7 +263,7 @@ print(sum(portal.run(asyncio.sleep(0, 1)) for _ in range(30_000)))
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_no_call_of_a_program_with_gevent_misses_its_result():
     assert (
         subprocess.check_output([sys.executable, "-P", "-c", CONTENDED], timeout=120) == b"30000\n"

@@ -16,7 +16,7 @@ from tests.typescript.faulty_proxy import PASSING, faulty_proxy
 from tests.upgrade.released import REPOSITORY
 
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.long,
     pytest.mark.skipif(not LIBRARIES, reason="libfaketime is not installed (package faketime)"),
 ]
 

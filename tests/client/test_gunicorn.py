@@ -29,9 +29,9 @@ def application(environment, start_response):
 @pytest.mark.parametrize(
     "kind",
     [
-        pytest.param("sync", marks=pytest.mark.integration),
-        pytest.param("gthread", marks=pytest.mark.integration),
-        pytest.param("gevent", marks=pytest.mark.integration),
+        pytest.param("sync", marks=pytest.mark.long),
+        pytest.param("gthread", marks=pytest.mark.long),
+        pytest.param("gevent", marks=pytest.mark.long),
     ],
 )
 async def test_each_worker_of_gunicorn_uses_the_client_of_its_parent(

@@ -10,7 +10,7 @@ from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.ports import next_base
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
 async def test_each_item_makes_one_task_and_an_interrupt_cancels_the_rest(tmp_path):

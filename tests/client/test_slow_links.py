@@ -22,7 +22,7 @@ from quorate.gateway.server.listener import serve
 from quorate.protocol.wire.ids import new_id
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.integration]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long]
 
 BYTES_PER_SECOND = 2_000_000
 TASKS = 4

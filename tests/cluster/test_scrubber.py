@@ -44,7 +44,7 @@ async def replace_the_disk(nodes, name):
     return await nodes.start(name)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["log", "snapshot"])
 async def test_a_leader_with_a_damaged_file_fills_a_new_disk_from_its_memory(cluster, kind):
     nodes = await cluster(3, tail_entries=0, **SMALL_FILES)
@@ -75,7 +75,7 @@ DAMAGE = {
 }
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("damage", DAMAGE)
 async def test_an_idle_node_repairs_its_files_and_can_start_from_them(cluster, damage):
     nodes = await cluster(1, **SMALL_FILES)
@@ -92,7 +92,7 @@ async def test_an_idle_node_repairs_its_files_and_can_start_from_them(cluster, d
     assert await has_all(await nodes.start("node1"), task_ids)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_log_is_repaired_while_tasks_arrive(cluster):
     nodes = await cluster(3, scrub_seconds=0.05, **SMALL_FILES)
     node = nodes.follower()
@@ -107,7 +107,7 @@ async def test_a_log_is_repaired_while_tasks_arrive(cluster):
     assert await has_all(await nodes.start(node.node_id), task_ids)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_whole_files_are_left_alone_while_they_change(cluster):
     nodes = await cluster(1, scrub_seconds=0, snapshot_entries=15, tail_entries=2, **SMALL_FILES)
     node = nodes.leader()

@@ -18,7 +18,7 @@ def echoing(hint):
     return task("echo")(echo)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("library", ["pd", "pl"])
 def test_the_recipes_for_data_frames_work(quorate_cluster, caplog, library):
     names = {}
@@ -42,7 +42,7 @@ def test_a_number_can_name_a_tenant_or_a_key():
         assert [(e["tenant"], e["key"]) for e in client.tasks(tenant=7, key=8)] == [("7", "8")]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_advice_for_values_of_pandas_leads_somewhere():
     names = {}
     exec(block("docs/reference/types.md", "import pandas"), names)  # noqa: S102 - The code is our own.

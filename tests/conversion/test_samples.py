@@ -177,7 +177,7 @@ def fault_of(case, send, caplog):
     ("name", "is_thorough"),
     [
         *(pytest.param(n, False, id=n) for n in SAMPLES if n.startswith(TYPES_IN_GATE)),
-        *(pytest.param(n, True, id=f"all-{n}", marks=pytest.mark.integration) for n in SAMPLES),
+        *(pytest.param(n, True, id=f"all-{n}", marks=pytest.mark.long) for n in SAMPLES),
     ],
 )
 def test_a_value_arrives_equal_if_it_survives_pydantics_json(

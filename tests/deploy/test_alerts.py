@@ -647,7 +647,7 @@ async def the_last_task_of_a_schedule_still_waits(nodes):
     await wait_until(has_skipped)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_dead_letter_that_fails_again_after_a_resume_fires_again(tmp_path):
     async def metrics():
         async with nodes.http.get(f"{nodes.urls['node1']}/metrics") as response:
@@ -684,7 +684,7 @@ def test_each_alert_has_a_case():
             id=f"{each.alert}-{each.arrange.__name__}",
             marks=pytest.mark.slow
             if each.alert in IN_GATE and each.size == 1
-            else pytest.mark.integration,
+            else pytest.mark.long,
         )
         for each in CASES
     ],

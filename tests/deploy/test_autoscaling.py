@@ -14,7 +14,7 @@ from tests.deploy.kubernetes import WAIT_SECONDS, ControlPlane
 from tests.deploy.test_rollout import CHART, ROOT, WAIT, namespace
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 VALUES = '--set-json=autoscaling={"enabled": true, "min": 0, "max": 4, "idleSeconds": 1}'
 

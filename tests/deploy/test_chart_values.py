@@ -184,7 +184,7 @@ def test_the_nodes_are_open_only_on_request(render):
     assert "the nodes need tokens" in refusal.value.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_values_of_the_manual_match_the_schemas_of_kubernetes(render):
     schemas = pytest.importorskip("kubernetes_validate")
     pages = (ROOT / f"docs/operating/{name}.md" for name in ("kubernetes", "autoscaling"))

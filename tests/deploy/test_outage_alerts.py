@@ -58,7 +58,7 @@ async def texts(tmp_path_factory):
 @pytest.mark.parametrize(
     ("history", "clusters"),
     [
-        pytest.param(*case, id=name, marks=() if name in IN_GATE else pytest.mark.integration)
+        pytest.param(*case, id=name, marks=() if name in IN_GATE else pytest.mark.long)
         for name, case in HISTORIES.items()
     ],
 )

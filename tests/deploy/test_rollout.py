@@ -16,7 +16,7 @@ from tests.deploy.tokens import new_tokens
 from tests.upgrade.released import LAST, NotInHistory, unpack
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [pytest.mark.long, pytest.mark.asyncio(loop_scope="module")]
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = "deploy/helm/quorate"

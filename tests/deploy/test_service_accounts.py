@@ -10,7 +10,7 @@ from quorate.testing.cluster import MemoryCluster
 from tests.deploy.kubernetes import ACCOUNT, ControlPlane
 from tests.manual.pages import blocks
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 CHART = Path(__file__).parents[2] / "deploy/helm/quorate"
 VALUES = "workers.serviceAccount=workers,workers.tokenAudience=quorate"

@@ -13,7 +13,7 @@ from tests.crash.conftest import skip_out_loud
 from tests.manual.pages import ROOT
 from tests.runbooks import pages
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 SCRIPT = Path(__file__).with_name("systemd.sh")
 QUORATE = Path(sys.executable).with_name("quorate")

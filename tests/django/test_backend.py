@@ -344,7 +344,7 @@ def test_a_worker_refuses_an_asgiref_that_lacks_the_private_function(monkeypatch
         project_handlers(task_backends["default"])
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_quorate_does_not_import_django() -> None:
     program = """
 import json, sys, quorate, quorate.cli.commands.worker

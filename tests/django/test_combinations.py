@@ -17,7 +17,7 @@ from quorate import BlockingClient
 from tests.ports import next_port
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 TASKS = ("plain", "on_loop", "in_process")
 STEPS = ("plain", "async", "awaitable")  # The last is a plain function that returns a coroutine.

@@ -18,7 +18,7 @@ from quorate.protocol.wire.timestamps import as_datetime
 from tests.manual import printed_workflows
 from tests.manual.pages import block
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 printed = printed_workflows.printed
 
 GUIDE = "docs/integrations/django.md"

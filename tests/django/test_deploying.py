@@ -15,7 +15,7 @@ from shop.models import Order
 from quorate import BlockingClient
 from quorate.django.models import OutboxRow
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 SETTINGS = """
 from shop.settings import *

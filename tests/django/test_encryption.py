@@ -15,7 +15,7 @@ from quorate.worker.schedules import schedules_of
 from tests.encryption.judge import KEY, MARKER, VARIABLE, opened, shows
 from tests.tokens import with_least_rights
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(autouse=True)

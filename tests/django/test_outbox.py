@@ -31,7 +31,7 @@ from tests.tokens import with_least_rights
 from tests.upgrade.released import since
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def with_outbox(**changes):

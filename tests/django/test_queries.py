@@ -10,7 +10,7 @@ from tests.waiting import until
 
 # ruff: noqa: F811 - The functions name that fixture.
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 SLOW = "SELECT pg_sleep(600)::text"
 RUNNING = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"

@@ -24,7 +24,7 @@ from tests.waiting import until
 
 # ruff: noqa: F811 - The functions name that fixture.
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 class TestOneSlot:

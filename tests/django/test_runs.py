@@ -20,7 +20,7 @@ from tests.ports import next_port
 from tests.tokens import with_least_rights
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, with_least_rights]
+pytestmark = [pytest.mark.long, with_least_rights]
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from tests.waiting import until
 
 # ruff: noqa: F811 - The functions name that fixture.
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 # How a task leaves some state behind, how the next one looks for it, and what that must find.
 STATES = {

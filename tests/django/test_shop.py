@@ -20,7 +20,7 @@ from quorate.django.interface import TaskResultStatus, task_backends
 from quorate.testing.cluster import MemoryCluster
 from tests.tokens import with_least_rights
 
-pytestmark = [pytest.mark.integration, with_least_rights]
+pytestmark = [pytest.mark.long, with_least_rights]
 
 Finish = Callable[[Any], Any]
 Work = Callable[..., None]

@@ -21,7 +21,7 @@ from tests.waiting import until
 
 # ruff: noqa: F811 - The functions name those fixtures.
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 TICKET = Submission("ticket", 7)
 

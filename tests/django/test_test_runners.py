@@ -10,7 +10,7 @@ from quorate import BlockingClient
 from quorate.testing.cluster import MemoryCluster
 from tests.testing.crashes.running import write_files
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 FILES = {
     "settings.py": """

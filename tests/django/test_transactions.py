@@ -85,7 +85,7 @@ def test_outside_a_transaction_a_task_needs_no_table(client):
         tasks.pack.enqueue("jam")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_check_names_a_missing_table_but_lets_migrate_run(database):
     def manage(*arguments):
         command = [sys.executable, Path(__file__).with_name("manage.py"), *arguments]
@@ -152,7 +152,7 @@ with MovedHere():
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_run_that_enqueues_ends_well_in_a_project_without_a_database():
     command = [sys.executable, "-c", WITHOUT_DATABASE]
 

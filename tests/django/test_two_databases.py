@@ -19,7 +19,7 @@ from tests.waiting import until
 
 # ruff: noqa: F811 - The functions name those fixtures.
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("other_database")]
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("other_database")]
 
 each_order = pytest.mark.parametrize("order", [("default", "other"), ("other", "default")], ids=str)
 

@@ -24,7 +24,7 @@ WAGTAIL = os.environ.get("QUORATE_TEST_WAGTAIL", "")
 EDITS = 60
 
 pytestmark = [
-    pytest.mark.extended,
+    pytest.mark.long,
     pytest.mark.timeout(600),
     pytest.mark.skipif(not WAGTAIL, reason="scripts/test-wagtail runs it"),
 ]

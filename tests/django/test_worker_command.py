@@ -26,7 +26,7 @@ from tests.copies import copy_sources
 from tests.tokens import with_least_rights
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 MANAGE = (sys.executable, str(Path(__file__).parent / "manage.py"), "quorate_worker")
 TIMEOUT_SECONDS = 60

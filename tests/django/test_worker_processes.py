@@ -15,7 +15,7 @@ from tests.processes import children_of
 from tests.waiting import until
 from tests.worker.hosts import END_SECONDS, running_host, until_ended
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 TASKS = """
 import unruly

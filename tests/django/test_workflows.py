@@ -10,7 +10,7 @@ from quorate.django import current_context
 from quorate.django.handlers import own_connections, project_handlers
 from quorate.django.interface import task_started
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.slow

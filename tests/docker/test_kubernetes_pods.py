@@ -20,7 +20,7 @@ from tests.deploy.tokens import new_tokens
 from tests.docker.pods import SECRETS, Pods, Secrets
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[2]
 CLIENT = (Path(__file__).parent / "submitting_client.py").read_text()

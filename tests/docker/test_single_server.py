@@ -17,7 +17,7 @@ from tests.manual.pages import ROOT, block, code, prose, spans
 from tests.ports import next_port
 from tests.waiting import until
 
-pytestmark = [pytest.mark.integration, BUILDS_THE_IMAGE]
+pytestmark = [pytest.mark.long, BUILDS_THE_IMAGE]
 
 PAGE = "docs/operating/single-server.md"
 HANDLERS = """
@@ -126,7 +126,7 @@ def compose_environment(tmp_path):
         ["docker", "compose", "version"], capture_output=True, check=False
     ).returncode:
         if not (plugin := shutil.which("docker-compose-plugin")):
-            pytest.skip("needs `docker compose`, which `make integrations` installs")
+            pytest.skip("needs `docker compose`, which `make test-long` installs")
         (plugins := tmp_path / "docker/cli-plugins").mkdir(parents=True)
         (plugins / "docker-compose").symlink_to(plugin)
         environment["DOCKER_CONFIG"] = str(plugins.parent)

@@ -55,7 +55,7 @@ def refusing_service():
         server.shutdown()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_no_marker_is_anywhere(start_cluster, command_line, tmp_path, monkeypatch):
     tracing = TRACING.replace("bank import mirror", "careless import plain")
     (tmp_path / "observed.py").write_text(SETUP + tracing)

@@ -16,7 +16,7 @@ from tests.encryption.judge import MARKER, VARIABLE, shows
 from tests.test_sentry import SETUP
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 CLEAR = "Clear5Name8Ada3Q"  # The search must find this one.

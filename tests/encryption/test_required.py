@@ -166,7 +166,7 @@ async def test_a_rule_that_cannot_hold_is_refused(quorate_cluster):
             await changes(quorate_cluster, task("t", require_encryption=True)(function))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_node_that_has_just_started_learns_the_rule_first(start_cluster, monkeypatch):
     monkeypatch.setenv("QUORATE_SNAPSHOT_BYTES", "200000")
     cluster = await start_cluster(nodes=3, workers=0)

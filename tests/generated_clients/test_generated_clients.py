@@ -1,6 +1,6 @@
 """Clients from openapi-generator work unchanged, and so do the examples of the guide.
 
-`scripts/install-programs .venv integrations` installs the languages.
+`scripts/install-programs .venv long` installs the languages.
 """
 
 import json
@@ -22,7 +22,7 @@ GUIDE = blocks("docs/guide/other-languages.md")
 ADDRESS = "127.0.0.1:5000"  # The node of the guide.
 SEEN = ["reports", {"file": "report-2030-01.pdf"}, "cancelled"]
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
 def block(beginning):

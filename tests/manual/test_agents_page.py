@@ -11,7 +11,7 @@ from quorate import BlockingClient
 from tests.manual.pages import block
 from tests.manual.printed_workflows import Bank
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 PAGE = "docs/integrations/pydantic-ai.md"
 

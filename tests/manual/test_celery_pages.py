@@ -21,7 +21,7 @@ def test_the_chain_and_the_chord(run, capsys):
     assert capsys.readouterr().out == block(MIGRATION, "words", "text")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_migrated_task_is_killed_at_its_time_limit(quorate_cluster, command_line):
     hanging = '    if width == 0:\n        __import__("threading").Event().wait()\n    return'
     source = block(MIGRATION, "# Quorate").replace("    return", hanging)
@@ -38,7 +38,7 @@ def test_the_migrated_task_is_killed_at_its_time_limit(quorate_cluster, command_
         assert later.result(timeout=60) == "a.png is 200 pixels wide"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_celery_runs_the_tasks_of_the_shop(quorate_cluster, command_line, tmp_path):
     from tests.celery.conftest import WAIT, Site  # noqa: PLC0415 - Celery takes long to import.
 
@@ -77,7 +77,7 @@ def sync(self, number):
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_retry_loses_its_place_and_a_held_failure_keeps_it(quorate_cluster, tmp_path):
     from tests.celery.conftest import WAIT, Site  # noqa: PLC0415 - Celery takes long to import.
 

@@ -12,7 +12,7 @@ import pytest
 from quorate import BlockingClient
 from tests.manual.pages import block, session
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 FIRST = "docs/workflows/first-workflow.md"
 VERSIONING = "docs/workflows/versioning.md"

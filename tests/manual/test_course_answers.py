@@ -42,7 +42,7 @@ def test_no_planted_bug_is_described_with_the_label_of_a_defect():
     assert [bug.name for bug in bugs().values() if re.search(r"\bD\d+\b", bug.removes)] == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_each_command_of_the_lesson_finds_a_line_of_the_shop(tmp_path):
     (tmp_path / "shop.py").write_text(SHOP)
     (tmp_path / "test_shop.py").write_text(TESTS)
@@ -54,7 +54,7 @@ def test_each_command_of_the_lesson_finds_a_line_of_the_shop(tmp_path):
     assert "the step 'charge' had its effect and then raised" in saga[SAGA]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_shop_passes_with_the_answers(tmp_path):
     start = SHOP[: SHOP.index('    await context.step("charge"')]
     start = start.replace("shop.charge(order_id)\n", block(ANSWERS, "key=context.task_id"))

@@ -13,7 +13,7 @@ from quorate import BlockingClient, Context, WriteConflict, task
 from tests.manual.printed import printed as printed  # noqa: PLC0414 - A fixture.
 from tests.worker.webhook_receiver import receiving
 
-pytestmark = [pytest.mark.integration, pytest.mark.quorate_crashes]
+pytestmark = [pytest.mark.long, pytest.mark.quorate_crashes]
 
 RETRIES = "docs/guide/retries.md"
 RECIPES = "docs/guide/recipes.md"
@@ -60,7 +60,7 @@ def rows_of(file, query):
         return database.execute(query).fetchall()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["charge", "refund"])
 def test_the_bank_books_each_task_once(quorate_cluster, printed, name):
     bank = Bank()

@@ -15,7 +15,7 @@ from tests.manual.pages import block
 from tests.manual.printed import imported, source_of
 from tests.manual.printed import printed as printed  # noqa: PLC0414 - A fixture.
 
-pytestmark = [pytest.mark.integration, pytest.mark.quorate_crashes]
+pytestmark = [pytest.mark.long, pytest.mark.quorate_crashes]
 
 OUTBOX = "docs/integrations/sqlalchemy.md"
 MIGRATION = "docs/integrations/from-celery.md"

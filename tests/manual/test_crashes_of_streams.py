@@ -9,7 +9,7 @@ from quorate.conversion.encryption.keys import new_key
 from tests.manual import printed_workflows
 from tests.manual.pages import block
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 printed, services = printed_workflows.printed, printed_workflows.services
 crashes = pytest.mark.quorate_crashes
 

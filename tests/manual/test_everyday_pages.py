@@ -16,7 +16,7 @@ from quorate.protocol.wire import ages
 from tests.manual.examples import follow_sessions
 from tests.manual.pages import block, code
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 DEBUGGING = "docs/guide/dashboard.md"
 ORDERS = """

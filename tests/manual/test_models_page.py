@@ -8,7 +8,7 @@ import pytest
 from quorate import middleware
 from tests.manual.pages import code
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def test_a_training_goes_on_from_its_checkpoint_and_the_model_serves(

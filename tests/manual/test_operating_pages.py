@@ -53,7 +53,7 @@ def test_the_token_of_the_shop_only_submits_to_its_queues(command_line):
     assert [each.status_code for each in answers] == [201, 403, 403, 401]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_single_node_starts_as_the_manual_says(command_line):
     (command,) = re.findall(r"the node is `(.*?)`", prose("docs/operating/single-server.md"))
     _, *node = command.split()

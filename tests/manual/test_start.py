@@ -22,7 +22,7 @@ def test_the_first_screen_of_the_readme_has_the_commands():
     assert all(each in screen for each in ("make demo", "make test", "pip install ."))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_workflow_of_the_readme(quorate_cluster, command_line):
     (command_line.directory / "orders.py").write_text(block("README.md", "# orders.py"))
 
@@ -30,7 +30,7 @@ def test_the_workflow_of_the_readme(quorate_cluster, command_line):
         follow_sessions("README.md", command_line, url=quorate_cluster.url)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_quickstart(command_line):
     (command_line.directory / "bills.py").write_text(block(QUICKSTART, "# bills.py"))
     _, *up = block(QUICKSTART, "quorate up", "sh").split()

@@ -32,7 +32,7 @@ def example(client, monkeypatch):
     return run
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.quorate_crashes
 def test_the_export_is_written_wherever_its_worker_dies(quorate_cluster, example, client):
     tokens = []

@@ -10,7 +10,7 @@ import pytest
 from tests.manual.pages import block, code
 from tests.testing.crashes.running import run_pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 PAGE = "docs/guide/testing.md"
 SHOP = block(PAGE, "# shop.py")

@@ -46,7 +46,7 @@ def limited_node(command_line: CommandLine) -> Iterator[tuple[str, subprocess.Po
             process.wait(timeout=60)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_idle_clients_leave_files_for_the_log(command_line: CommandLine) -> None:
     with limited_node(command_line) as (url, process):
         async with Client(url) as client, contextlib.AsyncExitStack() as stack:

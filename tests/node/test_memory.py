@@ -140,7 +140,7 @@ def test_sizing_has_the_memory_of_a_node() -> None:
     assert f"| **a node** | | {small:,} MiB | {large:,} MiB |" in prose(SIZING)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_node_with_a_small_quota_writes_its_bodies_early(
     start_cluster: StartCluster,
 ) -> None:
@@ -168,7 +168,7 @@ ctypes.CDLL(None).malloc_stats()
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators are not tuned")
 def test_threads_share_one_heap() -> None:
     command = [sys.executable, "-c", ALLOCATING_THREAD]

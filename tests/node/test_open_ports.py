@@ -12,7 +12,7 @@ from tests.deploy.networks import own_network, why_no_network
 from tests.node.test_single_node import SECRET, TOKEN, get
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 ADDRESS = "10.0.0.1"
 NODE = ("node", "--data", "data", "--ephemeral")

@@ -115,7 +115,7 @@ def test_a_wrong_entry_is_refused_without_being_quoted(text):
     assert "abcdef" not in str(refusal.value)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_it_serves_both_protocols_keeps_its_tasks_and_never_shows_its_tokens(command_line):
     port, log = next_port(), []
     tokens = f"{TOKEN},app:submit:{OTHER}"
@@ -142,7 +142,7 @@ def test_it_serves_both_protocols_keeps_its_tasks_and_never_shows_its_tokens(com
     assert (TOKEN in shown, OTHER in shown) == (False, False)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_it_grows_into_three_which_can_then_move_to_other_addresses(command_line):
     ports = {f"node{number}": next_port() for number in (1, 2, 3)}
     single = running(command_line, ports["node1"], DATA="node1")
@@ -172,7 +172,7 @@ def test_it_grows_into_three_which_can_then_move_to_other_addresses(command_line
     assert "belongs to a cluster with node2, node3" in alone.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_adding_a_node_that_cannot_be_reached_says_so_while_it_waits(command_line):
     own = {"ID": "node1", "CLUSTER": f"node1=127.0.0.1:{next_port()}", "SECRET": SECRET}
     with running(command_line, next_port(), **own) as url:
@@ -183,7 +183,7 @@ def test_adding_a_node_that_cannot_be_reached_says_so_while_it_waits(command_lin
     assert said == "node2 has received nothing yet. Can the leader reach its Raft address?\n"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_copy_of_its_directory_becomes_a_backup(command_line):
     port, folder = next_port(), command_line.directory
     with running(command_line, port) as url, BlockingClient(url, token=TOKEN) as client:

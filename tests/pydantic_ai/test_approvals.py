@@ -10,7 +10,7 @@ from quorate import Client, Context, task
 from quorate.pydantic_ai import Approval, Output, QuorateDurability
 from tests.pydantic_ai.scripted import Script, echo
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def refund(order: int) -> str:

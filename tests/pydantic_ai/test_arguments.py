@@ -12,7 +12,7 @@ from pydantic_ai import ApprovalRequired, Tool
 from tests.pydantic_ai.chats import Chat, results
 from tests.pydantic_ai.scripted import Script
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 SHAPES = ["flat", "model", "list", "asking"]
 

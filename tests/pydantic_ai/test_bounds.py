@@ -19,7 +19,7 @@ from quorate.pydantic_ai import QuorateDurability, task_tool
 from tests.pydantic_ai.chats import Chat, results
 from tests.pydantic_ai.scripted import Script
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 WORK = [("work", {})]
 

@@ -19,7 +19,7 @@ from tests.pydantic_ai.chats import Chat, problems_of, results
 from tests.pydantic_ai.deployments.programs import OwnToolset
 from tests.pydantic_ai.scripted import Script, echo, in_turn
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 CALL = [("refund", {"order": 7})]
 paid = []

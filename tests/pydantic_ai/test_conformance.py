@@ -8,7 +8,7 @@ from pydantic_ai.durable_exec.conformance import DurableEngineSuite, EngineRun
 from quorate import Context, task
 from quorate.pydantic_ai import QuorateDurability
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 class Engine:

@@ -39,7 +39,7 @@ def places_on_disk(folder):
     return places_in("".join(each.read_bytes().decode("latin-1") for each in files))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_the_data_directory_has_no_marker(start_cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(Path(__file__).parents[2])
     monkeypatch.setenv("QUORATE_ENCRYPTION_KEYS", new_key())

@@ -11,7 +11,7 @@ from quorate import Context, StepFailed, TaskFailed, task
 from tests.pydantic_ai.scripted import Script, echo, in_turn
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def too_many(seconds):

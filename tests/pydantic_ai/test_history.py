@@ -17,7 +17,7 @@ from quorate import pydantic_ai as adapter
 from tests.manual.pages import block
 from tests.pydantic_ai.scripted import Script
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def exchange(prompt, result="fine"):
@@ -76,7 +76,7 @@ def test_the_error_of_a_large_checkpoint_names_it(quorate_cluster):
     assert "the checkpoint cannot be saved: the value has 1,200,005" in handle.task()["error"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_chat_of_the_guide_survives_images_and_a_wrong_message(quorate_cluster):
     def photograph() -> BinaryImage:
@@ -156,6 +156,6 @@ def test_the_chat_of_the_guide_keeps_its_history_after_a_refusal(converse):
     assert answers == ["a", "Sorry", "Sorry", "Sorry", "ab"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_chat_of_the_guide_restarts_after_a_refusal(converse):
     assert converse("a", *["odd"] * 19, "b", window=100) == ["a", *["Sorry"] * 19, "ab"]

@@ -20,7 +20,7 @@ from quorate.pydantic_ai import Approval, QuorateDurability
 from tests.manual.pages import block
 from tests.manual.printed import printed as printed  # noqa: PLC0414 - A fixture.
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 NAMES = {"task": task, "Context": Context}  # The recipe assumes them.
 REFUSALS = 3  # The client itself tries three times, and then the step fails an attempt.

@@ -16,7 +16,7 @@ from tests.pydantic_ai.deployments.programs import OwnToolset
 from tests.pydantic_ai.scripted import Script
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 CALL = [("refund", {"order": 7})]
 keys = []

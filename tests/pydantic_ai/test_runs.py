@@ -78,7 +78,7 @@ def test_a_step_of_the_model_has_its_name_and_tokens(start):
     assert list(handle.output()) == []
 
 
-@pytest.mark.parametrize("encrypt", [False, pytest.param(True, marks=pytest.mark.integration)])
+@pytest.mark.parametrize("encrypt", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_tool_returns_an_image_of_900_kb(start, encrypt):
     image, calls = BinaryImage(os.urandom(900_000), media_type="image/png"), []
 
@@ -93,7 +93,7 @@ def test_a_tool_returns_an_image_of_900_kb(start, encrypt):
     assert (calls, script.requests[1][-1].parts[0].content.data) == ([1], image.data)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_each_customer_has_a_budget_of_calls(quorate_cluster):
     budget = Limit("model", rate="12/hour", per="tenant")
     script = Script(TWO_CALLS, echo)

@@ -9,7 +9,7 @@ from pydantic_ai import UsageLimits
 from quorate import Client, task
 from tests.pydantic_ai.scripted import Script
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def fetch(page: int) -> str:

@@ -9,7 +9,7 @@ from benchmarks.s3_server import PORTS, S3Server, program
 from tests.ports import next_base
 from tests.runbooks.restoring import restore
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 def installed(name):

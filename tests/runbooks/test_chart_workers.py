@@ -12,7 +12,8 @@ from tests.runbooks.site import DISK_KIBIBYTES
 from tests.runbooks.test_kubelet import NODES, RELEASED_IMAGE, ROLLOUT_SECONDS, Namespace
 from tests.waiting import wait_until
 
-pytestmark, images = test_kubelet.pytestmark, test_kubelet.images
+pytestmark = [pytest.mark.systems, *test_kubelet.pytestmark]
+images = test_kubelet.images
 
 KUBECTL = "kubectl -n quorate"
 UPGRADE = "helm upgrade quorate deploy/helm/quorate -n quorate --reset-then-reuse-values"

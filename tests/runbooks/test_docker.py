@@ -16,7 +16,7 @@ from tests.runbooks.installation import Installation, Node, end
 from tests.runbooks.site import DISK_KIBIBYTES
 
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(not IS_WANTED, reason="QUORATE_TEST_DOCKER=1 runs this, on Docker's engine"),
 ]

@@ -27,7 +27,7 @@ from tests.upgrade.released import LAST, unpack
 from tests.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.extended,
+    pytest.mark.systems,
     pytest.mark.timeout(1800),  # The first test also builds the image.
     pytest.mark.skipif(not IS_WANTED, reason="QUORATE_TEST_DOCKER=1 runs this, on Docker's engine"),
 ]

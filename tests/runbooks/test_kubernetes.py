@@ -22,7 +22,7 @@ from tests.runbooks import pages
 from tests.runbooks.installation import Installation, Node
 from tests.runbooks.site import DISK_KIBIBYTES
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 ROLLOUT_SECONDS = 400
 KUBECTL = """

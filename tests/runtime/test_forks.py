@@ -66,11 +66,11 @@ def serving(directory, *options, **variables):
         master.wait()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("way", "option"),
     [
-        pytest.param("blocking", "--enable-threads", marks=pytest.mark.integration),
+        pytest.param("blocking", "--enable-threads", marks=pytest.mark.long),
         ("blocking", "--threads=4"),
         ("on_a_loop", "--enable-threads"),
         ("outbox", "--enable-threads"),
@@ -99,7 +99,7 @@ def test_all_workers_of_uwsgi_submit_after_their_master_has(small_cluster, tmp_p
         assert client.task(visit()[1])["queue"] == queue
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_of_uwsgi_sends_its_own_spans(small_cluster, tmp_path):
     log = tmp_path / "log"
     variables = {"WAY": "blocking", "QUEUE": new_id(), "QUORATE_URL": small_cluster[0]}

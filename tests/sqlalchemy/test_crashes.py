@@ -20,7 +20,7 @@ import sqlalchemy as sa
 from quorate import Client
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(3_600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3_600)]
 
 TRANSACTIONS = int(os.environ.get("QUORATE_TEST_TRANSACTIONS", "300"))
 MOMENTS = ("after a commit", "before a commit", "at any time")

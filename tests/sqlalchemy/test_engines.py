@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 on_servers = pytest.mark.parametrize("database", ["postgresql", "mysql"], indirect=True)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @on_servers
 @pytest.mark.parametrize("level", ["READ UNCOMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
 def test_an_open_transaction_neither_delays_others_nor_is_submitted(engine, client, level):
@@ -31,7 +31,7 @@ def test_an_open_transaction_neither_delays_others_nor_is_submitted(engine, clie
     assert orders(client) == list(range(51))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("database", ["mysql"], indirect=True)
 def test_a_server_may_log_statements(engine, client):
     commit_beside_an_open_transaction(engine, connect_args=LOGGING_STATEMENTS)
@@ -51,7 +51,7 @@ def commit_beside_an_open_transaction(engine, **options):
                 until(lambda: not rows_in(outbox, engine))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @on_servers
 def test_waiting_rows_are_explained_and_discarded_beside_an_open_transaction(
     outbox, engine, client
@@ -100,7 +100,7 @@ def test_the_row_goes_where_the_session_writes(engine, client, tmp_path, kind, h
 
 
 @pytest.mark.parametrize(
-    "database", ["sqlite", pytest.param("postgresql", marks=pytest.mark.integration)], indirect=True
+    "database", ["sqlite", pytest.param("postgresql", marks=pytest.mark.long)], indirect=True
 )
 def test_views_that_hold_the_whole_pool_can_deliver(outbox, engine, client):
     (row,) = leave_behind(outbox, engine, confirm.submission(1))
@@ -154,7 +154,7 @@ def connected_by_connector(engine, *, is_bound=True):
 
 
 @pytest.mark.parametrize(
-    "database", ["sqlite", pytest.param("postgresql", marks=pytest.mark.integration)], indirect=True
+    "database", ["sqlite", pytest.param("postgresql", marks=pytest.mark.long)], indirect=True
 )
 async def test_a_connector_is_used_on_the_application_s_loop(engine, client):
     bound = connected_by_connector(engine)
@@ -171,7 +171,7 @@ async def test_a_connector_is_used_on_the_application_s_loop(engine, client):
     assert orders(client) == [1, 2]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_blocking_methods_do_not_wait_for_the_loop_that_they_block(engine, client):
     unbound = connected_by_connector(engine, is_bound=False)
     outbox = Outbox(unbound, created(engine).table.metadata)
@@ -184,7 +184,7 @@ async def test_blocking_methods_do_not_wait_for_the_loop_that_they_block(engine,
     await unbound.dispose()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_shares_a_connector_with_its_handlers(engine, quorate_cluster, client):
     bound = connected_by_connector(engine)
     outbox = Outbox(bound, created(engine).table.metadata)

@@ -42,7 +42,7 @@ on_each_database = pytest.mark.parametrize(
     "database",
     [
         "sqlite",
-        *(pytest.param(each, marks=pytest.mark.integration) for each in ("postgresql", "mysql")),
+        *(pytest.param(each, marks=pytest.mark.long) for each in ("postgresql", "mysql")),
     ],
     indirect=True,
 )
@@ -92,7 +92,7 @@ def test_transactions_and_savepoints_that_are_rolled_back_submit_nothing(outbox,
     assert orders(client) == [2, 3]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_commit_that_postgresql_turns_into_a_rollback_submits_nothing(postgresql, client):
     engine = sa.create_engine(postgresql, poolclass=sa.NullPool)
     outbox = created(engine)
@@ -242,7 +242,7 @@ def test_the_cluster_of_a_test_gets_no_row_that_the_test_has_not_added(outbox, e
     assert (orders(client), rows_in(outbox, engine)[0].id) == ([2], real["id"])
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_rows_wait_for_the_end_of_maintenance_and_for_their_type(outbox, engine, client):
     client.begin_maintenance()
     client.refuse_type("held")
@@ -385,7 +385,7 @@ def test_a_row_that_waits_can_be_found_and_discarded(outbox, engine):
     assert [row[:3] for row in outbox.waiting()] == [(second.id, second.submission, None)]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["revoked", "work"])
 def test_rows_wait_for_a_token_that_may_submit(sqlite, tmp_path, caplog, first):
     tokens = write_tokens(tmp_path / "tokens.toml")
@@ -457,7 +457,7 @@ else:
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_program_and_its_fork_submit_their_tasks_before_they_end(sqlite, quorate_cluster, client):
     created(sa.create_engine(sqlite, poolclass=sa.NullPool))
 

@@ -31,7 +31,7 @@ def test_no_other_module_asks_for_the_system():
     assert {path for path in asking if not path.startswith("quorate/base/system/")} == ONLY_LINUX
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(("system", "exempt"), [("darwin", ()), ("win32", POSIX)])
 def test_mypy_finds_no_call_that_the_system_lacks(system, exempt):
     options = ("--platform", system, "--cache-dir", f".mypy_cache/{system}")

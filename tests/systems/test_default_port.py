@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 DEFAULT = "http://127.0.0.1:5000"
 NOT_FOUND = "do not reach this cluster"

@@ -13,7 +13,7 @@ from packaging.version import Version
 from scripts import extras
 from tests.manual.pages import ROOT, block
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # The versions of our dependencies in the constraints of Airflow 3.0, as of 29 May 2025.
@@ -110,7 +110,7 @@ def test_the_example_runs_while_port_5000_is_taken(laptop):
     assert "port 5000 is in use" in follow_the_readme(laptop)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @needs_oldest_python
 def test_the_example_runs_with_the_lowest_versions_and_the_node_asks_for_newer_ones(laptop):
     install(laptop, ROOT, *lowest())
@@ -118,7 +118,7 @@ def test_the_example_runs_with_the_lowest_versions_and_the_node_asks_for_newer_o
     assert "pip install 'aiohttp>=3.14'" in follow_the_readme(laptop)
 
 
-@pytest.mark.extended
+@pytest.mark.long
 @needs_oldest_python
 @pytest.mark.timeout(1200)
 def test_the_tests_pass_with_the_lowest_versions(tmp_path):

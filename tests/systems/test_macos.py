@@ -19,7 +19,7 @@ IMITATION = {"PYTHONPATH": str(Path(__file__).with_name("macos")), "QUORATE_INTE
 MACOS = {} if sys.platform == "darwin" else IMITATION
 
 
-@pytest.mark.extended
+@pytest.mark.systems
 @pytest.mark.parametrize(
     "code",
     [
@@ -42,7 +42,7 @@ def test_tests_cannot_use_what_only_linux_has(code):
     assert (done.stdout, done.returncode) == (b"begun\n", 1)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_node_runs_without_the_calls_of_linux(command_line, free_port):
     http = f"127.0.0.1:{free_port}"
     options = ("--id", "a", "--cluster", f"a=127.0.0.1:{free_port + 1}", "--http", http)
@@ -63,7 +63,7 @@ def test_a_node_runs_without_the_calls_of_linux(command_line, free_port):
     assert "Traceback" not in told
 
 
-@pytest.mark.extended
+@pytest.mark.systems
 @pytest.mark.parametrize(
     "tests",
     [
@@ -88,7 +88,7 @@ def test_the_tests_that_depend_on_the_system_pass(tests, tmp_path):
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.extended
+@pytest.mark.systems
 @pytest.mark.parametrize(
     "command", ["up --demo --exit --port", "chaos run kill-the-leader --http-port"]
 )

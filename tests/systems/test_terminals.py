@@ -21,7 +21,7 @@ print("closed", flush=True)
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_print_works_after_the_terminal_is_closed():
     ours, theirs = os.openpty()
     command = [sys.executable, "-c", PRINTS_AFTER_HANG_UP]

@@ -16,7 +16,7 @@ from tests.conftest import one_node
 from tests.manual.pages import ROOT
 from tests.systems import windows_alone
 
-pytestmark = [pytest.mark.extended, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.systems, pytest.mark.timeout(1800)]
 
 PYTHON, WINE = (Path(sys.prefix, "windows", name) for name in ("python", "wine"))
 IN_WINES_SYSTEM = ("bwrap", "--dev-bind", "/", "/", "--ro-bind", WINE / "usr", "/usr")
@@ -104,7 +104,7 @@ def linux_url(command_line, tmp_path):
         yield url
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_copied_tests_find_their_fixtures(tmp_path):
     windows_alone.copy_tests(tmp_path)
     plan = [sys.executable, "-m", "pytest", "--asyncio-mode=auto", "--setup-plan"]

@@ -105,7 +105,7 @@ with MemoryCluster() as cluster:
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_an_error_stays_as_it_is_if_django_is_imported_but_not_configured():
     pytest.importorskip("django")
     variables = {name: text for name, text in os.environ.items() if "DJANGO" not in name}

@@ -119,7 +119,7 @@ def test_a_ttl_ends_retries_that_do_not_count(quorate_cluster):
     assert (handle.status(), handle.task()["deliveries"]) == ("expired", 3)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_without_a_ttl_such_retries_are_an_error(quorate_cluster):
     quorate_cluster.serve(poll)
     handle = poll.submit()

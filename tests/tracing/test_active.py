@@ -81,29 +81,29 @@ def test_the_standard_variables_switch_tracing_on(
     assert is_configured(variables) is expected
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_without_configuration_a_task_loads_nothing_of_opentelemetry() -> None:
     run(SUBMITTING)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_process_of_ours_has_a_provider_for_everybody() -> None:
     run(OWN_PROVIDER, **ENDPOINT)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_provider_of_the_program_comes_first() -> None:
     run(PROGRAMS_PROVIDER, **ENDPOINT)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_names_of_exporters_and_protocols_may_have_any_case():
     variables = {"OTEL_TRACES_EXPORTER": "OTLP, Console,", PROTOCOL: "HTTP/Protobuf"}
 
     assert run(OWN_PROVIDER, **variables) == ""
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("variable", "value", "message"),
     [

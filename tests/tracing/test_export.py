@@ -19,7 +19,7 @@ from opentelemetry.sdk.trace.export import SpanExporter, SpanExportResult
 from quorate.testing.cluster import MemoryCluster
 from quorate.tracing.export import END_SECONDS, Export
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 ANSWER_SECONDS = 60  # How long an exporter waits for the collector's answer.
 

@@ -63,7 +63,7 @@ def shape(spans: list[Received]) -> list[str]:
 WHOLE = ("commit", "run", "submit", "wait")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("is_answering", "shapes"),
     [

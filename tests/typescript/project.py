@@ -37,7 +37,7 @@ def require(*programs):
     for name in programs:
         if shutil.which(name, path=PATH) is None:
             stop = pytest.fail if os.environ.get("CI") else pytest.skip
-            stop(f"{name} is missing: run scripts/install-typescript .venv integrations")
+            stop(f"{name} is missing: run scripts/install-typescript .venv long")
 
 
 class Project:

@@ -4,7 +4,7 @@ import pytest
 
 from tests.typescript.project import Runtime
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def burst(key):

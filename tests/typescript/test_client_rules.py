@@ -14,7 +14,7 @@ from tests.typescript import handlers, rule_handlers
 from tests.typescript.faulty_proxy import INTERNAL, PASSING, Fault, with_each_fault
 from tests.typescript.project import Runtime
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 in_both = pytest.mark.parametrize("language", ["python", "node24"])
 # Without a flag, `node` has no WebSocket.

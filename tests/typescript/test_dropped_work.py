@@ -7,7 +7,7 @@ import pytest
 from tests.typescript.faulty_proxy import Fault
 from tests.typescript.project import RUNTIMES, Runtime
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 # `stopped` resolves just after a stop without a grace period has aborted the signals.
 PROGRAM = """{

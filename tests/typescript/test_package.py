@@ -70,7 +70,7 @@ with_worker = pytest.mark.usefixtures("_worker")
 # For what depends on the runtime's own values, cryptography, `fetch` or signals.
 everywhere = pytest.mark.parametrize(
     "runtime",
-    ["node", *(pytest.param(each, marks=pytest.mark.integration) for each in RUNTIMES[1:])],
+    ["node", *(pytest.param(each, marks=pytest.mark.long) for each in RUNTIMES[1:])],
     indirect=True,
 )
 
@@ -82,7 +82,7 @@ def started(client, handler, seconds, **options):
     return handle
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_token_may_change(project, tmp_path):
     tokens = write_tokens(tmp_path / "tokens.toml")
     with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
@@ -102,7 +102,7 @@ def test_a_token_may_change(project, tmp_path):
     ]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_takes_the_current_token(project, tmp_path):
     tokens = write_tokens(tmp_path / "tokens.toml")
     with MemoryCluster(tokens_file=tmp_path / "tokens.toml") as cluster:
@@ -139,12 +139,12 @@ def compare_clients(runtime, client, tmp_path, newer=()):
     assert in_typescript == in_python
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_released_client_gives_what_the_scenarios_expect(released, client, tmp_path):
     compare_clients(released, client, tmp_path, ["added limits", "steps"])
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_released_worker_passes_generated_values_on(released, client, values):
     queue = str(uuid4())
     with released.running("node_worker", queues=[queue], slots=16):
@@ -153,7 +153,7 @@ def test_a_released_worker_passes_generated_values_on(released, client, values):
         assert [each.result(timeout=60) for each in handles] == values
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_released_programs_and_generated_files_work_with_this_package(
     released, project, urls, client, values, tmp_path
 ):
@@ -167,7 +167,7 @@ def test_released_programs_and_generated_files_work_with_this_package(
     test_a_released_worker_passes_generated_values_on(runtime, client, values)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_released_package_and_this_one_run_the_tasks_of_each_other(released, project, urls):
     for submitting, working in permutations([released, Runtime(project, "node", urls)]):
         queue = str(uuid4())
@@ -347,7 +347,7 @@ def test_after_a_lost_response_only_harmless_requests_are_repeated(runtime):
     assert strangers == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_reader_learns_that_the_output_has_restarted(runtime, tmp_path):
     def read(name, options):
         return f"""{{
@@ -507,7 +507,7 @@ def test_a_worker_takes_an_object_that_names_the_only_parameter(client):
 
 @everywhere
 @with_worker
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_takes_and_returns_large_values(client):
     content = os.urandom(3_000_000)
 
@@ -515,7 +515,7 @@ def test_a_worker_takes_and_returns_large_values(client):
 
 
 @with_worker
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_takes_a_large_value_that_was_sent_as_json(client, urls):
     content = os.urandom(2_000_000)
     task = {"type": "node.reverse", "data": {"$bytes": base64.b64encode(content).decode()}}
@@ -554,14 +554,14 @@ def test_wrong_data_does_not_reach_a_handler(client):
 
 
 @with_worker
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_progress_of_a_handler_arrives_while_it_blocks_its_thread(client):
     handle = started(client, node_handlers.block, 4)
 
     assert (handle.status(), handle.ended(timeout=60)["status"]) == ("processing", "completed")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_timeout_stops_a_handler_and_frees_its_slot(runtime, client):
     queue = str(uuid4())
     with runtime.running("node_worker", queues=[queue], slots=1) as worker:
@@ -572,7 +572,7 @@ def test_a_timeout_stops_a_handler_and_frees_its_slot(runtime, client):
         assert worker.stdout.readline() == "the task has timed out\n"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_stopped_worker_finishes_short_tasks_and_hands_back_long_ones(runtime, client):
     queue = str(uuid4())
     with runtime.running("node_worker", queues=[queue], graceSeconds=2) as worker:
@@ -585,7 +585,7 @@ def test_a_stopped_worker_finishes_short_tasks_and_hands_back_long_ones(runtime,
     assert (long.status(), long.task()["attempts"]) == ("pending", 0)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_that_was_frozen_registers_again(runtime, client):
     queue = str(uuid4())
     with runtime.running("node_worker", queues=[queue]) as worker:

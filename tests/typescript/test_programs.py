@@ -9,7 +9,7 @@ from tests.tokens import write_tokens
 from tests.typescript import handlers
 from tests.typescript.project import RUNTIMES, Runtime
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 everywhere = pytest.mark.parametrize("name", RUNTIMES)
 on_node = pytest.mark.parametrize("name", ["node"])

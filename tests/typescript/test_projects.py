@@ -12,7 +12,7 @@ import pytest
 from tests.manual.pages import block
 from tests.typescript.project import COMMANDS, ROOT, RUNTIMES, Project, Runtime, require
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 PACKAGE = ROOT / "clients/typescript"
 PROGRAM = """

@@ -19,7 +19,7 @@ from tests.conversion.samples import SAMPLES, cases_of
 from tests.typescript import misread
 from tests.typescript.project import Runtime
 
-pytestmark = [pytest.mark.integration, pytest.mark.filterwarnings("ignore")]
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore")]
 
 # What the released manual says: of an `int`, "a value beyond 2^53 throws `InvalidValue`"; and "an
 # object for a class may have an unknown field only if it also has all declared fields".

@@ -9,7 +9,7 @@ from quorate.conversion.encryption.child_data import sealed
 from tests.encryption.judge import MARKER, shows
 from tests.typescript.project import KEY, RUNTIMES, Runtime
 
-pytestmark = [pytest.mark.integration, pytest.mark.parametrize("name", RUNTIMES)]
+pytestmark = [pytest.mark.long, pytest.mark.parametrize("name", RUNTIMES)]
 
 TOKEN = "Tk5Marker3Jd7Qs9Lm2Vc8Xb4Rf6"  # noqa: S105
 

@@ -15,7 +15,7 @@ from tests.typescript.project import ROOT, Runtime
 from tests.waiting import until
 from tests.worker.hosts import interrupt_until_ended
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 LANGUAGES = ["python", "node24"]
 in_both = pytest.mark.parametrize("language", LANGUAGES)

@@ -64,10 +64,10 @@ def test_wrong_calls_are_refused_each_in_its_place(
     assert errors[file] == expected
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("file", ["answers.py", "untyped.py"])
 def test_pyright_rejects_the_marked_lines(file: str) -> None:
-    pytest.importorskip("pyright", reason="`make integrations` installs pyright")
+    pytest.importorskip("pyright", reason="`make test-long` installs pyright")
     options = ["--outputjson", "--pythonpath", sys.executable, HERE / file]
 
     read = subprocess.run(

@@ -121,7 +121,7 @@ async def test_a_released_node_takes_a_submission_with_an_id_twice(url: str) -> 
         assert (again.id, await again.status()) == (task_id, "pending")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("is_released", [True, False])
 async def test_a_deletion_is_undone_on_a_released_node_and_on_a_new_one(
     start_cluster: StartCluster, released_root: Path, tmp_path: Path, is_released: bool
@@ -153,7 +153,7 @@ def doze(_context: Context, seconds: float) -> float:
     return seconds
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_released_node_takes_the_heartbeats_of_a_busy_worker(
     start_cluster: StartCluster, released_root: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -165,7 +165,7 @@ async def test_a_released_node_takes_the_heartbeats_of_a_busy_worker(
     assert "heartbeat failed" not in caplog.text
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_released_node_serves_a_worker_with_child_processes_and_timeouts(url: str) -> None:
     async with working(url, doze), Client(url) as client:
         endless = await client.submit(doze.using(timeout=1, max_attempts=1), 600)
@@ -186,7 +186,7 @@ async def test_a_released_node_serves_a_worker_that_would_lease_ahead(url: str) 
     assert [(each["result"], each["attempts"]) for each in ended] == [(n, 0) for n in range(100)]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.usefixtures("noticed_stalls")
 async def test_a_released_node_serves_a_worker_that_has_stalled(url: str) -> None:
     async with Client(url) as client, working(url, echo):
@@ -230,7 +230,7 @@ async def test_a_released_node_gets_declared_limits_from_a_worker_and_from_apply
         assert (await client.set_queue("mail", weight=2))["max_length"] == 5
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_released_client_waits_for_maintenance_and_reports_a_refused_type(
     start_cluster: StartCluster, released_root: Path
 ) -> None:
@@ -270,7 +270,7 @@ async def test_a_released_client_waits_for_maintenance_and_reports_a_refused_typ
         assert [each["type"] async for each in client.tasks()] == ["good"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_released_node_serves_a_new_typescript_worker(
     start_cluster, released_root, project
 ):

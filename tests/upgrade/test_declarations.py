@@ -12,7 +12,7 @@ from quorate import Client
 from tests.upgrade.released import REPOSITORY, program
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 SOURCE = """
 from quorate import Queue, schedule, task

@@ -10,7 +10,7 @@ from quorate.node.local.cluster import QUORATE
 from tests.upgrade.released import RELEASES, program
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_released_nodes_are_checked(start_cluster, command_line, release, released_root):
     cluster = await start_cluster(nodes=3, workers=0, node_program=program(released_root))
 

@@ -34,7 +34,7 @@ def test_a_worker_stores_our_exceptions_under_their_released_names(quorate_clust
     assert giving_up.submit().result(timeout=60) == STORED[0]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @with_releases("0.6.0")
 async def test_a_workflow_with_failed_steps_goes_on_after_an_upgrade(start_released, released_root):
     cluster = await start_released(nodes=1, modules=(own_exceptions.__name__,))

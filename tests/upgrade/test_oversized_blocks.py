@@ -25,7 +25,7 @@ from tests.cluster.state_machine.archive.test_sizes import meta_of
 from tests.upgrade.conftest import with_releases
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.integration, with_releases("0.3.0")]
+pytestmark = [pytest.mark.long, with_releases("0.3.0")]
 
 ROWS = 512
 OPTIONS = {"archive": (ROWS, 0, 600_000, 512, 2_048), "election_seconds": 1.5}

@@ -9,7 +9,7 @@ from tests.upgrade.released import program
 from tests.waiting import wait_until
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_cluster_with_a_secret_and_tls_is_upgraded_node_by_node(
     start_cluster, released_root, tmp_path, monkeypatch
 ):

@@ -11,7 +11,7 @@ from tests.upgrade.conftest import install, with_releases
 from tests.upgrade.released import LAST, RELEASES, output_of, program, unpack
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 BEFORE_LAST = [*RELEASES][-2]
 

@@ -9,7 +9,7 @@ import pytest
 from tests.upgrade.released import LAST, NotInHistory, unpack
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_example_application_of_the_last_release_passes_its_own_tests(tmp_path):
     try:
         root = unpack(LAST, tmp_path, ("examples", "pyproject.toml"))

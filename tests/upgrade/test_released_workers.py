@@ -16,7 +16,7 @@ from tests.upgrade.conftest import install
 from tests.upgrade.released import LAST, output_of, unpack
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 CALLERS = 4  # For each worker.
 TASKS_IN_PHASE = 100  # Each worker must complete this many more before the upgrade goes on.

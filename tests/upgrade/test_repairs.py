@@ -13,7 +13,7 @@ from tests.upgrade.workflows_of_0_3_0 import EFFECTS_VARIABLE
 
 __all__ = ["project"]
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 async def test_typescript_keeps_the_keys_also_if_it_names_a_step(

@@ -25,7 +25,7 @@ from tests.upgrade.rolling import TODAY, Rolling, Stopped, rolling
 
 pytestmark = pytest.mark.parametrize(
     "way_back",
-    ["one node", pytest.param("all nodes", marks=pytest.mark.integration)],
+    ["one node", pytest.param("all nodes", marks=pytest.mark.long)],
     scope="module",
 )
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.upgrade.released import REPOSITORY, program
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 MODULE = "tests.upgrade.sent_values"
 

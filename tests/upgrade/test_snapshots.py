@@ -11,7 +11,7 @@ from tests.crash.conftest import SMALL_PACKS, SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 from tests.crash.nodes import Nodes
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 ACKNOWLEDGED = 200  # This many submissions and completions precede the replacement of each node.
 INSTALLED = r" installed a snapshot at "

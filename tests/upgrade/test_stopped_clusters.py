@@ -16,7 +16,7 @@ from tests.ports import next_base
 from tests.upgrade.released import RELEASES, program
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 FIRST, *_, BEFORE_LAST, _ = RELEASES
 STORED = ("id", "type", "queue", "status", "data", "result", "error", "attempts", "lease_token")

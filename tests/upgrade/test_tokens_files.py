@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 # Tokens exist since 0.2.0, and can expire since 0.4.0.
 @pytest.mark.parametrize(
     "release",
-    [*(pytest.param(each, marks=pytest.mark.integration) for each in ("0.2.0", "0.4.0")), LAST],
+    [*(pytest.param(each, marks=pytest.mark.long) for each in ("0.2.0", "0.4.0")), LAST],
     indirect=True,
 )
 def test_a_released_tokens_file_works_unchanged(release, released_root, tmp_path):

@@ -42,7 +42,7 @@ async def test_a_released_client_submits_lists_cancels_and_waits_for_workflows(
     assert seen == {"blocked": [2, 1], "ends": ["shipped", "cancelled"]}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_workflow_goes_on_in_a_restored_cluster(
     small_cluster, command_line, tmp_path, free_port
 ):

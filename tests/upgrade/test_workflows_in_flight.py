@@ -15,7 +15,7 @@ from tests.upgrade.workflow_groups import Groups
 from tests.upgrade.workflow_trees import TREES
 from tests.upgrade.workflows_of_0_3_0 import LETTERS, NUMBERS, effects_of
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 WITH_PATCHES = ("new_path", "old_path")  # 0.3.0 has none.
 

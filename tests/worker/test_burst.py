@@ -80,7 +80,7 @@ def test_the_command_refuses_to_reload(command_line):
     assert "--burst cannot be combined with --reload" in ended.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(("in_maintenance", "text"), [(False, "none"), (True, "maintenance")])
 async def test_several_processes_end_and_are_not_replaced(url, command_line, in_maintenance, text):
     async with Client(url) as client:

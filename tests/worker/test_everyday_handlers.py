@@ -102,12 +102,10 @@ def test_a_run_in_a_process_may_finish_when_the_whole_service_is_stopped(
     "handler",
     [
         forking_handlers.runs_program,
-        pytest.param(forking_handlers.runs_program_in_process, marks=pytest.mark.integration),
-        pytest.param(forking_handlers.runs_program_in_step, marks=pytest.mark.integration),
-        pytest.param(forking_handlers.runs_program_in_group, marks=pytest.mark.integration),
-        pytest.param(
-            forking_handlers.runs_program_that_catches_signals, marks=pytest.mark.integration
-        ),
+        pytest.param(forking_handlers.runs_program_in_process, marks=pytest.mark.long),
+        pytest.param(forking_handlers.runs_program_in_step, marks=pytest.mark.long),
+        pytest.param(forking_handlers.runs_program_in_group, marks=pytest.mark.long),
+        pytest.param(forking_handlers.runs_program_that_catches_signals, marks=pytest.mark.long),
     ],
 )
 def test_a_run_whose_program_is_stopped_with_the_service_is_not_charged(
@@ -156,7 +154,7 @@ def test_a_thread_that_prints_does_not_disturb_the_exit(quorate_cluster: MemoryC
 @pytest.mark.parametrize(
     "handler",
     [
-        pytest.param(forking_handlers.prints, marks=pytest.mark.integration),
+        pytest.param(forking_handlers.prints, marks=pytest.mark.long),
         forking_handlers.prints_in_process,
     ],
 )

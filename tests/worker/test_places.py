@@ -42,7 +42,7 @@ async def test_an_async_handler_stands_at_its_innermost_await():
     assert place == f"test_places.py:{query.__code__.co_firstlineno + 1} in query"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("in_step", [False, True])
 def test_a_silent_database_is_one_problem_with_its_line(quorate_cluster, client, in_step):
     answered, has_begun = threading.Event(), threading.Event()

@@ -99,7 +99,7 @@ async def count_set(context) -> int:
     return sum(len(patch.model_fields_set) for patch in await context.step("many", many, 9_000))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_small_and_large_results_keep_them_after_a_restart(start_cluster):
     cluster = await start_cluster(nodes=1, workers=0)
     async with Client(cluster.urls) as client:

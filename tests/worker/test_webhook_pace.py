@@ -78,7 +78,7 @@ async def results(handles):
     return await asyncio.gather(*ends, return_exceptions=True)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_silent_receiver_of_several_types_takes_one_slot(scene):
     hooks = [scene.hook(f"hook{number}", timeout=3_600, max_attempts=1) for number in range(4)]
     scene.usual = SILENCE
@@ -94,7 +94,7 @@ async def test_a_silent_receiver_of_several_types_takes_one_slot(scene):
     assert await results(handles) == [None] * 20
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_dead_receiver_leads_to_dead_letters_that_were_all_sent(scene, monkeypatch):
     monkeypatch.setattr(webhook_pace, "PATIENCE_SECONDS", 0)
     scene.usual = (503, "1")
@@ -107,7 +107,7 @@ async def test_a_dead_receiver_leads_to_dead_letters_that_were_all_sent(scene, m
     assert len(scene.received) < 6 * 3
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_nothing_is_sent_during_the_rest_that_a_receiver_asks_for(scene):
     scene.answers = [(429, "3600")]
     await scene.serve(hook := scene.hook())
@@ -122,7 +122,7 @@ async def test_nothing_is_sent_during_the_rest_that_a_receiver_asks_for(scene):
     assert len({each["retry_at"][:19] for each in tasks}) > 3  # They return in different seconds.
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("answer", "requests"), [((429, None), 4), ((503, "0.1"), 4), ((503, None), 1), ((500, "0"), 1)]
 )
@@ -137,7 +137,7 @@ async def test_a_limited_rate_uses_no_attempt_for_a_while(scene, monkeypatch, an
     assert scene.received == ["accepted", *["refused"] * requests]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_refused_delivery_returns_after_those_that_it_has_held_up(scene):
     scene.answers = [ACCEPTED, (429, "3600")]
     await scene.serve(hook := scene.hook())
@@ -151,7 +151,7 @@ async def test_a_refused_delivery_returns_after_those_that_it_has_held_up(scene)
     assert max(tasks, key=lambda each: each["retry_at"])["data"] == "refused"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_call_from_another_handler_is_not_deferred(scene):
     @task("caller")
     async def caller(context: Context):

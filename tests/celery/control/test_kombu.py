@@ -10,7 +10,7 @@ from kombu import Connection, Exchange, Queue, binding
 
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 NEWS = Exchange("news", "topic")
 ALL = Exchange("all", "fanout")

@@ -9,7 +9,7 @@ from celery.result import ResultSet
 from tests.celery.conftest import WAIT, kill
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def test_a_set_of_results_is_counted_and_forgotten(on_both):

@@ -23,7 +23,7 @@ from tests.celery.control.conftest import redis_in, unsubscribe
 from tests.celery.option_cases import CASES, HOOKS, notes
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 WITHOUT_CASE = {
     "the cases use them": "name bind run request apply_async delay retry replace on_replace"

@@ -8,7 +8,7 @@ from celery import group
 from tests.celery.conftest import WAIT
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def test_the_queues_of_a_worker_take_turns(on_both):

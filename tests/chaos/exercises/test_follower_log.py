@@ -10,7 +10,7 @@ from quorate.chaos.exercises.grading import CATCHES_UP, EXERCISES, Trial, load
 from quorate.chaos.simulation.runner import CONVERGES
 from tests.chaos.exercises.log_answers import RIGHT, WRONG
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 LOG = EXERCISES["log"]
 

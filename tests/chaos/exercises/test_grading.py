@@ -19,7 +19,7 @@ def grade(command_line):
     return run
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "number"), [(n, i) for n in RIGHT for i in range(1, len(RIGHT[n]))]
 )
@@ -34,7 +34,7 @@ def test_a_right_answer_in_another_style_passes(command_line, name, number):
     assert said.count("passed  ") == len(EXERCISES[name].scripted) + 1
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "mistake"), [(n, each) for n in WRONG for each in WRONG[n]])
 def test_a_wrong_answer_fails_in_a_kept_run(grade, name, mistake):
     done = grade(name, source(name, WRONG[name][mistake]), "--seeds", "0")
@@ -44,7 +44,7 @@ def test_a_wrong_answer_fails_in_a_kept_run(grade, name, mistake):
     assert "True or False" not in done.stdout
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("name", RIGHT)
 def test_with_rafts_rule_a_run_is_that_of_the_product(name, tmp_path):
     (file := tmp_path / "answer.py").write_text(source(name, RIGHT[name][0]))
@@ -67,7 +67,7 @@ def test_a_refused_pre_vote_keeps_every_node_from_raising_its_term():
     assert {view.term for view in trial.recording.views.values()} == {0}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "mistake", "run", "needless"),
     [
@@ -89,7 +89,7 @@ def test_a_rule_that_is_too_strict_is_shown_its_refusals(name, mistake, run, nee
     assert needless in "".join(stops)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "status", "said"),
     [
@@ -110,7 +110,7 @@ def test_a_mistake_in_python_is_shown_without_our_frames(grade, text, status, sa
     assert "grading.py" not in done.stdout + done.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_rule_may_record_its_vote_as_the_paper_does():
     def grants_vote(voter, candidate):
         voter.voted_for = voter.voted_for or candidate.name
@@ -119,14 +119,14 @@ def test_a_rule_may_record_its_vote_as_the_paper_does():
     assert not Trial(EXERCISES["vote"], grants_vote, runs.NO_FAULT).run().violations
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_first_failure_is_opened_in_the_browser(grade):
     done = grade("commit", source("commit", "True"), "--open", BROWSER="echo opened %s")
 
     assert "opened file://" in done.stdout
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_students_file_is_never_overwritten(command_line):
     (file := command_line.directory / "vote.py").write_text("mine")
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.ports import next_base
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("command", ["run kill-the-leader", "soak --minutes 2 --seed 1"])

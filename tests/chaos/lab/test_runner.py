@@ -89,7 +89,7 @@ def test_a_place_that_cannot_be_written_is_said_before_anything_runs(
     assert SHEET.question not in done.stdout
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_machine_without_docker_is_told_so_in_a_sentence(command_line: CommandLine) -> None:
     done = command_line.run(
         *("chaos", "run", "kill-the-leader", "--target", "docker"),
@@ -101,7 +101,7 @@ def test_a_machine_without_docker_is_told_so_in_a_sentence(command_line: Command
     assert "--target local" in done.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_soak_wants_to_know_for_how_long(command_line: CommandLine) -> None:
     done = command_line.run("chaos", "soak")
 

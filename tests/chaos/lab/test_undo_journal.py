@@ -140,7 +140,7 @@ def test_heal_says_what_it_did_for_a_run_that_is_no_more(
     assert sleeper.wait(timeout=10) == -signal.SIGTERM
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_heal_leaves_a_run_alone_that_goes_on(
     command_line: CommandLine, sleeper: subprocess.Popen[bytes], state: Path
 ) -> None:

@@ -213,7 +213,7 @@ def test_malice_stays_text() -> None:
         assert " ".join(bad.split()) in Page(source).text
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_fifty_times_the_requests_make_no_larger_a_page_than_can_be_seen() -> None:
     record = held_record()
     few = record.evidence

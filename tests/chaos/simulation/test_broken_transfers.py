@@ -16,7 +16,7 @@ from tests.chaos.simulation.stage import Stage
     ("count", "size", "seconds"),
     [
         pytest.param(3, 1_200_000, 2, id="no task fits a connection"),
-        pytest.param(100, 100_000, 3, marks=pytest.mark.integration, id="many tasks"),
+        pytest.param(100, 100_000, 3, marks=pytest.mark.long, id="many tasks"),
     ],
 )
 def test_a_new_disk_gets_its_data_at_most_twice(source, count, size, seconds):

@@ -24,7 +24,7 @@ from tests.chaos.simulation.bug_scenarios import (
 )
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_hunt_replaces_a_scenario_that_fails_and_keeps_the_others(tmp_path: Path) -> None:
     failing = Record(Scenario(0, Faults.NONE, seconds=1), "a rule")
     hunted, rare, other = Case("tenants-flooded"), Case("forget-votes"), Case("gaps-hidden")
@@ -40,7 +40,7 @@ def test_the_hunt_replaces_a_scenario_that_fails_and_keeps_the_others(tmp_path: 
     assert (status, table) == (1, {other: failing})
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_command_counts_the_seeds_until_a_bug_is_found() -> None:
     caught = seeds_until_caught("clock-read-in-apply", first_seed=0, seeds_max=3)
 

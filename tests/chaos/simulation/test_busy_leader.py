@@ -19,7 +19,7 @@ REACTION_SECONDS = 0.4
 
 
 pytestmark = pytest.mark.parametrize(
-    "stage", [0, pytest.param(1, marks=pytest.mark.integration)], indirect=True
+    "stage", [0, pytest.param(1, marks=pytest.mark.long)], indirect=True
 )
 
 

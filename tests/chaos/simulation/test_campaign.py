@@ -9,7 +9,7 @@ import pytest
 from quorate.chaos.simulation import campaign
 from quorate.chaos.simulation.campaign import RunSettings, reports
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def test_a_process_is_replaced_after_so_many_seeds(monkeypatch: pytest.MonkeyPatch) -> None:

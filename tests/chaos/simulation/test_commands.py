@@ -14,7 +14,7 @@ from quorate.chaos.simulation.plan import draw
 WORKLOADS = ("--workloads", "tests.workloads")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["simulate --first-seed 1 --seeds 1", "replay 1"])
 def test_a_run_that_misses_its_planted_bug_is_no_pass(command_line, command):
     done = command_line.run("chaos", *command.split(), "--nodes", "1", "--bug", "vote-for-anyone")
@@ -37,7 +37,7 @@ def test_a_replay_tells_faults_in_words_and_ends_with_the_logs(command_line):
     assert (command_line.directory / "a.svg").read_text().startswith("<svg")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_bugs_are_listed_in_groups(command_line):
     whole = command_line.run("chaos", "simulate", "--bug", "list", *WORKLOADS).stdout
     raft = command_line.run("chaos", "simulate", "--bug", "list:raft").stdout
@@ -47,7 +47,7 @@ def test_the_bugs_are_listed_in_groups(command_line):
     assert whole.count("removes the rule") == len(bugs())
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_misspelled_bug_gets_one_suggestion(command_line):
     done = command_line.run("chaos", "replay", "1", "--bug", "no-prevote")
 
@@ -58,9 +58,9 @@ def test_a_misspelled_bug_gets_one_suggestion(command_line):
     "options",
     [
         "--profile archive",
-        pytest.param("--bug step-keys-reused", marks=pytest.mark.integration),
-        pytest.param("--plan plan", marks=pytest.mark.integration),
-        pytest.param("--workloads absent", marks=pytest.mark.integration),
+        pytest.param("--bug step-keys-reused", marks=pytest.mark.long),
+        pytest.param("--plan plan", marks=pytest.mark.long),
+        pytest.param("--workloads absent", marks=pytest.mark.long),
     ],
 )
 def test_what_belongs_to_a_feature_says_that_it_needs_a_clone(command_line, options):
@@ -72,7 +72,7 @@ def test_what_belongs_to_a_feature_says_that_it_needs_a_clone(command_line, opti
     assert "need a clone" in done.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_plan_with_the_fault_of_a_feature_says_that_it_needs_a_clone(command_line):
     plan = replace(draw(1), knobs={}, faults=(Fault(1.0, "start_copy", ("leader",)),))
     (command_line.directory / "plan").write_text(json.dumps(plan.as_json()))
@@ -84,7 +84,7 @@ def test_a_plan_with_the_fault_of_a_feature_says_that_it_needs_a_clone(command_l
     assert "need a clone" in done.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_processes_of_a_campaign_have_the_workloads(command_line):
     options = ("--profile", "debounced", "--bug", "clock-read-in-apply", *WORKLOADS)
 
@@ -94,7 +94,7 @@ def test_the_processes_of_a_campaign_have_the_workloads(command_line):
     assert f"quorate chaos replay 0 {' '.join(options)}" in done.stdout
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_each_seed_is_told_at_once_and_ctrl_c_keeps_the_totals(command_line):
     with command_line.running("chaos", "simulate", "--seeds", "30", "--nodes", "1") as process:
         assert process.stdout.readline() == "seed 0: held\n"
@@ -104,7 +104,7 @@ def test_each_seed_is_told_at_once_and_ctrl_c_keeps_the_totals(command_line):
         assert process.wait() == 130
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_shrinking_tells_each_try_and_ctrl_c_keeps_the_plan(command_line):
     with command_line.running("chaos", "shrink", "0", "--bug", "clock-read-in-apply") as process:
         assert process.stdout.readline().startswith("try 1, with")

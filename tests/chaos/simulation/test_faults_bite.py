@@ -57,7 +57,7 @@ def test_a_node_dies_while_its_cluster_forms() -> None:
     assert report.counters["crash at identity.after_written"] == 1
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_nobody_dies_once_all_is_healed() -> None:
     simulation, report = carried_out(
         Fault(3.0, "crash", ("node2", "driver.before_tick", 1_000_000, 0.5, "kill")),
@@ -72,7 +72,7 @@ def test_the_points_that_are_drawn_are_read_from_the_source() -> None:
     assert {"log.after_sync", "storage.before_sync", "snapshot.before_install"} <= {*points()}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_fresh_machine_becomes_a_member() -> None:
     simulation, report = carried_out(Fault(3.0, "add_member"))
 
@@ -81,7 +81,7 @@ def test_a_fresh_machine_becomes_a_member() -> None:
     assert simulation.cluster.nodes[-1].replica is not None
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("whom", ["node1", "node2", "node3", LEADER])
 def test_a_member_leaves_for_good(whom: str) -> None:
     simulation, report = carried_out(Fault(3.0, "remove_member", (whom,)))
@@ -99,7 +99,7 @@ def test_a_lost_machine_is_replaced() -> None:
     assert len(simulation.cluster.members) == 3
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_leadership_goes_where_it_is_asked_to() -> None:
     names = ("node1", "node2", "node3")
     faults = [Fault(3.0 + 2.0 * n, "change_leader", (name,)) for n, name in enumerate(names)]
@@ -109,7 +109,7 @@ def test_leadership_goes_where_it_is_asked_to() -> None:
     assert simulation.cluster.leader.name == "node3"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_who_lacks_much_is_sent_a_snapshot() -> None:
     _, report = carried_out(
         Fault(2.0, "kill", ("node3",)),
@@ -146,7 +146,7 @@ def test_a_change_is_what_the_operator_was_told(
     assert bool(found) is is_broken
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_silent_nodes_workers_are_passed_over_until_it_is_heard_again() -> None:
     simulation, _ = carried_out(
         *(
@@ -184,7 +184,7 @@ def test_a_hand_over_to_a_frozen_node_costs_a_moment_and_no_write() -> None:
     ] == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_stewards_steer_all_that_can_be_steered() -> None:
     simulation, _ = carried_out(
         seconds=30.0, workers=3, stewards=2, submitters=2, pause_seconds=0.1

@@ -37,7 +37,7 @@ def drawn(*arrows: Arrow, marks: tuple[Mark, ...] = ()) -> str:
     return draw(NAMES, arrows, marks, since=1.0, until=2.0)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_no_label_covers_another_in_a_busy_run() -> None:
     simulation = Simulation(plan_of(3, nodes=3))
     recorder = Recorder(simulation, since=2.0, until=3.0)

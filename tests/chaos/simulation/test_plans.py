@@ -11,7 +11,7 @@ from quorate.chaos.simulation.plan import Plan
 from quorate.chaos.simulation.runner import simulate
 
 PLANS = [
-    pytest.param(file, marks=pytest.mark.integration if file.parent.name == "long" else ())
+    pytest.param(file, marks=pytest.mark.long if file.parent.name == "long" else ())
     for file in sorted((Path(__file__).parent / "plans").rglob("*.json"))
 ]
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.chaos.simulation.bug_scenarios import HUNT, Scenario, read_table
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 TABLE = read_table()
 violations_without_bug = cache(Scenario.violations)  # Many bugs share a scenario.

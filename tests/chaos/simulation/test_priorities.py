@@ -39,7 +39,7 @@ def test_the_highest_priority_takes_over_with_one_election_and_no_lost_write(sta
     stage.verify()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_node_that_keeps_failing_waits_longer_each_time(stage):
     preferred, waits = led_by_other(stage, 1), []
     stage.wait_leader([preferred], within=15)
@@ -55,7 +55,7 @@ def test_a_node_that_keeps_failing_waits_longer_each_time(stage):
     assert waits[2] > 3 * waits[1]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault", [("slow_disk", 0.2, 0.2), ("skew", 3_600_000), ("throttle", 5_000), ("pause", 60)]
 )
@@ -69,7 +69,7 @@ def test_an_unfit_node_is_passed_over(stage, fault):
     assert stage.leaders() == before
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_node_that_reaches_only_the_leader_is_passed_over():
     with closing(Stage(nodes=5)) as stage:
         preferred = led_by_other(stage, 1)

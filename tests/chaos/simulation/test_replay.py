@@ -48,7 +48,7 @@ def test_blocked_messages_stay_under_way():
     assert recording.steps[at].cuts == [("node1", "node2")]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     "profile", ["ordinary", "short-logs", "older-copies", "outrun", "corrupted"]
 )

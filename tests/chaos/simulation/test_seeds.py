@@ -18,7 +18,7 @@ from quorate.chaos.simulation.runner import Simulation, Verdict, simulate
 
 SEEDS = [
     1_001,
-    *(pytest.param(n, marks=pytest.mark.integration) for n in range(1_002, 1_004)),
+    *(pytest.param(n, marks=pytest.mark.long) for n in range(1_002, 1_004)),
 ]
 
 TRACE = """
@@ -40,7 +40,7 @@ def test_the_promises_hold(seed: int) -> None:
     assert report.verdict is not Verdict.BROKEN, "\n".join(map(str, report.violations))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
     """With `-W error`, this also checks that killing simulated processes causes no warnings."""
     seeds = ("0", "10000")
@@ -60,7 +60,7 @@ def test_a_seed_gives_the_same_run_whatever_strings_hash_to() -> None:
     assert not runs[0].stderr + runs[1].stderr
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_every_checker_of_real_runs_has_something_to_check_in_a_simulated_run() -> None:
     plan = replace(draw(0, nodes=3), faults=(), workers=2, seconds=4.0)
     simulation = Simulation(replace(plan, workflow_users=3, step_workers=2))

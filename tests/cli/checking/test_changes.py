@@ -173,10 +173,7 @@ async def reached(client, task_id):
 
 @pytest.mark.parametrize(
     "name",
-    [
-        pytest.param(name, marks=() if name in IN_GATE else pytest.mark.integration)
-        for name in CHANGES
-    ],
+    [pytest.param(name, marks=() if name in IN_GATE else pytest.mark.long) for name in CHANGES],
 )
 async def test_the_check_agrees_with_the_deployment(name, quorate_cluster, monkeypatch):
     source, harms = CHANGES[name]

@@ -78,7 +78,7 @@ class WatchedTrials(Trials):
 
 @pytest.mark.parametrize(
     "programs",
-    [pytest.param(8, marks=pytest.mark.integration), pytest.param(100, marks=pytest.mark.search)],
+    [pytest.param(8, marks=pytest.mark.long), pytest.param(100, marks=pytest.mark.search)],
 )
 @pytest.mark.filterwarnings("ignore:coroutine 'as_completed.* was never awaited")
 @pytest.mark.filterwarnings("ignore:.* of 'child'.* tuple arrives as list")

@@ -62,7 +62,7 @@ def test_a_file_that_cannot_be_written_is_named(
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_backup_goes_through_a_pipe_into_a_check(
     command_line: CommandLine, small_cluster: list[str], tmp_path: Path
 ) -> None:
@@ -82,7 +82,7 @@ def test_a_backup_goes_through_a_pipe_into_a_check(
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_backup_fails_if_the_reader_of_its_pipe_has_ended(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -96,7 +96,7 @@ def test_a_backup_fails_if_the_reader_of_its_pipe_has_ended(
     assert (saving.returncode, said) == (1, "quorate: cannot write standard output: Broken pipe\n")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_backup_is_not_written_to_a_terminal(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:
@@ -122,7 +122,7 @@ def backing_up(command_line, url, output):
     )
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_restored_backup_can_be_tried_with_a_local_cluster(
     command_line: CommandLine, small_cluster: list[str], free_port: int
 ) -> None:

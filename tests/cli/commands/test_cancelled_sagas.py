@@ -8,7 +8,7 @@ import pytest
 
 from quorate import Context, StepFailed, task
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 class Rental:

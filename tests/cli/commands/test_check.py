@@ -353,7 +353,7 @@ def test_a_schedule_that_apply_renames_only_needs_apply(shop):
     assert (ours.returncode, foreign.returncode, "renamed" in applied.stdout) == (0, 1, True)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_terminal_gets_a_progress_bar(shop, command_line):
     shop.order(RESERVED, CHARGED, SLEEPING)
     (command_line.directory / "shop.py").write_text(SOURCE)
@@ -456,7 +456,7 @@ def test_an_unknown_step_is_refused_with_the_known_ones(shop):
     assert done.stderr == "quorate: the task has no step 'pay'; its steps are: reserve#1\n"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_large_values_and_many_pages_of_steps_are_checked_exported_and_replayed(
     quorate_cluster, command_line, monkeypatch
 ):

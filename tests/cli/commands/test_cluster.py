@@ -61,7 +61,7 @@ def test_a_change_that_is_refused_is_one_sentence_and_1(
     assert done.stderr == "quorate: node9 is not a member (member_unknown)\n"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_preferred_node_is_shown_and_takes_the_leadership_back(
     command_line, tmp_path, monkeypatch
 ):

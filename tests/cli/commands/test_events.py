@@ -87,7 +87,7 @@ def test_the_log_is_followed_command_by_command_until_ctrl_c(
         assert interrupted(process) == 0
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_machines_are_given_the_commands_whole(
     command_line: CommandLine, small_cluster: list[str]
 ) -> None:

@@ -84,7 +84,7 @@ def test_tasks_that_do_not_match_are_not_taken_for_more(client, run):
     assert run("tasks", "--text=needle", "--limit=1")[1] == ""
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_lists_go_beyond_the_largest_page_and_groups_name_the_way_to_the_rest(client, run):
     fail(client, 1_002)
 
@@ -124,7 +124,7 @@ def test_the_statistics_count_the_queues_that_they_leave_out(client):
     assert [client.statistics(limit=each)["other_queues"] for each in (1, 3)] == [2, 0]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(("word", "status"), [("running", "processing"), ("waiting", "pending")])
 def test_a_status_may_have_the_word_of_the_dashboard(client, run, word, status):
     next(lease(client, 1))

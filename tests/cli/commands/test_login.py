@@ -11,7 +11,7 @@ import pytest
 from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.issuer import Issuer
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

@@ -93,7 +93,7 @@ def test_a_wrong_line_is_named_and_nothing_of_its_batch_is_taken(
     assert quorate.told("tasks", "--queue", queue) == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "told"),
     [

@@ -28,7 +28,7 @@ from quorate.protocol.wire.ids import wall_ms
 from tests.cli.commands.test_stray_tasks import Side
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 ORDERS = ("completed", "refunded", "half refunded", "only paid", "unpaid")
 WAIT_SECONDS = 3_600

@@ -149,7 +149,7 @@ def test_different_compensations_get_a_command_for_each_group(shop, run):
     assert shop.statuses(handles) == ["blocked", "blocked", "failed", "failed"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_terminal_starts_no_resume_if_the_preview_is_empty(quorate_cluster):
     """The operation would search again, and resume new failures without a question."""
     arguments = ["resume", "--all", "--no-wait", "--url", quorate_cluster.url]

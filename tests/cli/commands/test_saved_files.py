@@ -60,7 +60,7 @@ def test_data_on_standard_input(command_line, small_cluster):
     assert json.loads(done.stdout) == "Zoë"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_plan_of_a_simulation(command_line, tmp_path):
     plan = json.dumps(NO_FAULT.plan.as_json())
     (tmp_path / "plan").write_bytes(FORMS["powershell"](plan))

@@ -16,7 +16,7 @@ from tests.cluster.state_machine.archive.archiving import TINY
 from tests.served_nodes import ServedNodes
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 KEYS = (
     lambda name: {"idempotency_key": name},

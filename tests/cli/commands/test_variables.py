@@ -48,8 +48,8 @@ def schedules(cluster):
     [
         ("configure", "worker --burst"),
         ("variable", "apply"),
-        pytest.param("variable", "worker --burst", marks=pytest.mark.integration),
-        pytest.param("configure", "apply", marks=pytest.mark.integration),
+        pytest.param("variable", "worker --burst", marks=pytest.mark.long),
+        pytest.param("configure", "apply", marks=pytest.mark.long),
     ],
 )
 def test_a_command_uses_the_cluster_that_its_module_chooses(
@@ -81,7 +81,7 @@ def test_a_flag_wins_and_what_cannot_be_obeyed_is_named(
     assert "Did you mean QUORATE_TAGS?" in log
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_takes_the_token_of_configure_unless_it_has_its_own(command_line, tmp_path):
     tokens = {role: new_token() for role in ("work", "submit")}
     entries = [token_of(role, digest_of(token), [role], []) for role, token in tokens.items()]
@@ -157,7 +157,7 @@ def test_a_dependency_of_fastapi_is_refused():
         task("work")(lambda db=fastapi.Depends(dict): db)  # noqa: B008
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @only_if(sys.version_info >= (3, 15))  # It has lazy imports.
 def test_a_lazily_imported_resource_is_opened(quorate_cluster, command_line, tmp_path):
     tasks = (

@@ -96,7 +96,7 @@ def test_a_dry_run_and_a_deletion_count_the_children(run, client, order):
     assert statuses(client) == {}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_terminal_asks_before_an_id_reaches_children(quorate_cluster, client, order):
     screen, terminal = pty.openpty()
     os.write(screen, b"n\n")
@@ -111,7 +111,7 @@ def test_a_terminal_asks_before_an_id_reaches_children(quorate_cluster, client, 
     assert not client.task(order)["cancel_requested"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("is_child", [True, False])
 def test_a_cancel_names_the_fallback_that_it_spares(quorate_cluster, run, client, is_child):
     def decline():

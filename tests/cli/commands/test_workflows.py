@@ -130,7 +130,7 @@ def test_a_retry_from_a_step_names_the_later_signals(run, client, ids, flags, to
     assert re.findall(r"(\w+) signals: +signal:ok#1", retried.stderr) == [told]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_terminal_asks_before_a_retry_overrides_a_cancel(quorate_cluster, client, ids):
     client.signal(ids.order, "ok")
     client.cancel(ids.order, force=True)

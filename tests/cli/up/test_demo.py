@@ -25,7 +25,7 @@ def echo(_context: Context, text: str) -> str:
     return text
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_story_counts_the_tasks_that_outlived_the_leader(command_line: CommandLine) -> None:
     done = command_line.run("up", "--demo", "--exit", "--workers", "1", "--json")
     events: list[dict[str, Any]] = [json.loads(line) for line in done.stdout.splitlines()]

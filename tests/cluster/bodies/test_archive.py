@@ -53,7 +53,7 @@ async def archived(cluster, size, *, away=None, **options):
     return nodes
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("pack_bytes", [3_000, 1_000_000], ids=["in packs", "in the snapshot"])
 async def test_restarts_and_both_kinds_of_backup_keep_the_archive(cluster, tmp_path, pack_bytes):
     nodes = await archived(cluster, 1, pack_bytes=pack_bytes)
@@ -72,7 +72,7 @@ async def test_restarts_and_both_kinds_of_backup_keep_the_archive(cluster, tmp_p
         assert (await data_on(await nodes.start("node1")), backup.missing_bodies) == (DATA, 0)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_node_fetches_the_archive_with_a_snapshot_and_after_damage(cluster):
     nodes = await archived(cluster, 3, away="node3")
     await data_on(await nodes.start("node3"))
@@ -90,7 +90,7 @@ async def test_a_node_fetches_the_archive_with_a_snapshot_and_after_damage(clust
         assert data_in(read_directory(nodes.data / name)) == DATA
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_follower_looks_up_old_ids_and_keys(cluster, monkeypatch):
     node = (await archived(cluster, 3)).follower()
     by_id = [submission(id_)._replace(idempotency=None) for id_ in ("t1", "t5")]
@@ -115,7 +115,7 @@ async def test_an_old_key_that_cannot_be_read_is_not_taken_for_a_new_one(cluster
         await node.propose(Submit((submission("t0", new_id="other"),)))
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_deleted_task_leaves_its_block_and_all_files(cluster):
     nodes = await archived(cluster, 1, erase_seconds=0.6)
     node, others = nodes.replicas["node1"], dict(list(DATA.items())[1:])

@@ -161,7 +161,7 @@ async def test_a_target_finds_messages_and_actions_by_filter(node, issuer):
         assert [each["action"] for each in audit["records"]] == ["cancel_tasks", "send"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_download_outlasts_its_token_but_not_its_rights(node, issuer):
     entry = issuer.entry().replace('"operate"', '"admin"')
     node.trust(entry)

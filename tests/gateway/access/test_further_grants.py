@@ -17,7 +17,7 @@ from tests.gateway.access.test_grants import ALLOWS, CONTENT, TASK, World
 from tests.gateway.access.test_monitor import arguments
 from tests.marked_cluster import Marked, marker, places_in
 
-pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.integration]
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long]
 
 SHARED = SharedSettings(audit_reads_by=("recorded",))
 OWN = marker("queue")
@@ -76,7 +76,7 @@ PAIRS = list(itertools.combinations(GRANTS, 2))
 
 @pytest.mark.parametrize(
     "pair",
-    [*PAIRS[:2], *(pytest.param(each, marks=pytest.mark.integration) for each in PAIRS[2:])],
+    [*PAIRS[:2], *(pytest.param(each, marks=pytest.mark.long) for each in PAIRS[2:])],
     ids=str,
 )
 async def test_two_grants_read_what_each_of_them_reads(world, pair):
@@ -140,7 +140,7 @@ async def test_a_preview_counts_only_what_the_token_may_change(world, action, co
     assert json.loads(text)["matching"] == count
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command", ["check quorate.worker.builtin_tasks", "delete {failed} {large} --dry-run"]
 )
@@ -168,7 +168,7 @@ async def test_equal_errors_are_grouped_apart_if_only_some_may_be_read(world):
     assert {each["last_error"]: each["count"] for each in groups} == {CONTENT: 2, "(hidden)": 1}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("queues", [["theirs"], []], ids=["one queue", "all queues"])
 async def test_no_change_is_refused_because_of_a_further_grant(world, queues):
     async def status(route, token):

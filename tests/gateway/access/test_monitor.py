@@ -199,7 +199,7 @@ async def test_a_second_role_cannot_undo_it_unnoticed(guarded, other):
         guarded.issue("both", ["monitor", other])
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_commands_show_names_or_name_the_role_they_need(
     guarded, marked, tokens, command_line
 ):

@@ -408,7 +408,7 @@ async def test_a_route_keeps_to_the_tokens_queues(intruder, name):
 
 
 @with_node
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("name", CALLS)
 async def test_each_choice_keeps_to_the_tokens_queues(intruder, name):
     for choice in ({}, *choices(CALLS[name])):

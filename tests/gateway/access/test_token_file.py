@@ -54,8 +54,8 @@ def test_a_useless_file_is_refused_at_once(tmp_path, monkeypatch, content, varia
 @pytest.mark.parametrize(
     "life_seconds",
     [
-        pytest.param(6, id="cut off", marks=pytest.mark.integration),
-        pytest.param(14, id="asked to leave", marks=pytest.mark.integration),
+        pytest.param(6, id="cut off", marks=pytest.mark.long),
+        pytest.param(14, id="asked to leave", marks=pytest.mark.long),
     ],
 )
 async def test_a_token_that_is_renewed_in_time_interrupts_nothing(
@@ -98,7 +98,7 @@ async def test_a_token_that_is_renewed_in_time_interrupts_nothing(
     assert (runs, ended["deliveries"], ended["submitted_by"]) == ([1], 1, "sso/ann")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_call_that_cannot_be_repeated_is_not_cut_off(tmp_path, monkeypatch):
     expires = int(time.time()) + 600
     monkeypatch.setattr(

@@ -80,7 +80,7 @@ def described(url: str) -> dict[str, Any]:
     "options",
     [
         pytest.param(ONE_PATH, marks=pytest.mark.slow, id="one path"),
-        pytest.param(ALL_PATHS, marks=pytest.mark.integration, id="all paths"),
+        pytest.param(ALL_PATHS, marks=pytest.mark.long, id="all paths"),
     ],
 )
 def test_a_node_answers_as_it_is_described(

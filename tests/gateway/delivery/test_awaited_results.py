@@ -13,7 +13,7 @@ from tests.served_nodes import ServedNodes
 from tests.waiting import wait_until
 from tests.worker.working import working
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 class Scene:

@@ -191,7 +191,7 @@ async def test_what_a_client_leaves_out_is_not_made_up(url: str) -> None:
         assert answer.status == 201  # A body without a Content-Type is read as JSON.
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_body_of_many_tasks_passes(url: str) -> None:
     tasks = [{"type": "proxied", "data": "x" * 4_000, "queue": "proxied"}] * 1_000
     body = io.BytesIO(json.dumps({"tasks": tasks}).encode())
@@ -221,7 +221,7 @@ async def test_a_node_that_is_gone_is_passed_over(url: str, free_port: int) -> N
     assert status == 201
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_node_that_is_frozen_is_passed_over(url: str) -> None:
     async with (
         node_that(says_nothing) as frozen,

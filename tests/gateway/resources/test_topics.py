@@ -131,7 +131,7 @@ async def test_an_on_gap_that_was_cancelled_runs_again(url, replica):
 
 @pytest.mark.parametrize(
     ("count", "on_one_connection"),
-    [(8, 3), pytest.param(1_100, None, marks=pytest.mark.integration)],
+    [(8, 3), pytest.param(1_100, None, marks=pytest.mark.long)],
 )
 async def test_idle_subscriptions_do_not_wait_for_each_other(
     url, replica, monkeypatch, count, on_one_connection

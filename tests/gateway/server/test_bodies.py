@@ -101,7 +101,7 @@ async def test_what_takes_long_is_done_one_after_the_other() -> None:
     assert most == 1
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_two_thousand_idle_connections_keep_nobody_out(
     url: str, http: aiohttp.ClientSession
 ) -> None:

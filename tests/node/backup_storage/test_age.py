@@ -29,7 +29,7 @@ PRIVATE = pyrage.x25519.Identity.generate()
 PUBLIC = PRIVATE.to_public()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_an_encrypted_backup_is_restored_and_resubmitted_with_any_of_its_keys(
     command_line, small_cluster, quorate_cluster, key, tmp_path
 ):
@@ -56,7 +56,7 @@ def test_an_encrypted_backup_is_restored_and_resubmitted_with_any_of_its_keys(
         assert client.task(task_id)["data"] == data
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.skipif(program("age") is None, reason="age is not installed")
 def test_the_program_age_reads_and_writes_the_same_format(command_line, small_cluster):
     script = """
@@ -156,7 +156,7 @@ async def test_a_write_that_fails_at_the_very_end_fails_the_backup():
     ],
     ids=["age", "s3"],
 )
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_node_that_lacks_an_extra_says_so_at_its_start(command_line, library, option, extra):
     code = f"import sys; sys.modules[{library!r}] = None; from quorate.cli.main import main; main()"
 
@@ -194,7 +194,7 @@ def test_a_backup_with_the_name_of_an_encrypted_one_needs_a_key(command_line, fr
 
 @pytest.mark.parametrize("arguments", ["b.age", "b --identity key"])
 @pytest.mark.usefixtures("key")
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_backup_that_only_seems_encrypted_fails_the_check_but_is_restored(
     command_line, arguments
 ):

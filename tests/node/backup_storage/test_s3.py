@@ -21,7 +21,7 @@ from quorate.protocol.wire.ids import new_id
 from tests.ports import next_base
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 EXPIRED = {"AWS_SESSION_TOKEN": "hush", "AWS_CREDENTIAL_EXPIRATION": "2020-01-01T00:00:00Z"}
 
@@ -72,7 +72,7 @@ async def parts_of(content):
     yield content
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_an_encrypted_backup_goes_to_s3_and_back(
     command_line, small_cluster, quorate_cluster, server, folder, key
 ):
@@ -94,7 +94,7 @@ def test_an_encrypted_backup_goes_to_s3_and_back(
         assert client.task(task_id)["data"] == data
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_node_deletes_only_its_own_old_backups_and_uploads(
     command_line, server, folder, key, free_port
 ):

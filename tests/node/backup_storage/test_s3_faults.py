@@ -11,7 +11,7 @@ from quorate.protocol.wire.ids import new_id
 from tests.node.backup_storage.faulty_proxy import POINTS, WAYS, FaultyProxy
 from tests.ports import next_base
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 MIB = 1 << 20
 CONTENT = random.Random(0).randbytes(11 * MIB)

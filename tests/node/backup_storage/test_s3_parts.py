@@ -10,7 +10,7 @@ from quorate.base.errors import StorageError
 from quorate.node.backup_storage import s3
 from tests.ports import HOST
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 class Store(BaseHTTPRequestHandler):

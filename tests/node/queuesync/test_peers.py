@@ -134,7 +134,7 @@ def leader_of(peers: Peers) -> str:
         return asker.query_coordinator(b"who").decode().rpartition(" ")[2]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_any_peer_takes_requests_and_one_handles_them_in_order(peers: Peers) -> None:
     def ask_each_peer() -> set[str]:
         answers = []

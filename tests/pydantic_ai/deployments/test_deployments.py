@@ -9,7 +9,7 @@ from quorate.worker.steps.conditions import Deadline
 from tests.pydantic_ai.deployments import trial
 from tests.seeds import SEED
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from tests.waiting import wait_until
 from tests.worker.short_leases import ShortLeaseNode
 
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.long,
     pytest.mark.skipif(find_spec("pytest_django") is None, reason="pytest-django is not installed"),
 ]
 

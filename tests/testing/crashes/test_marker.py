@@ -5,7 +5,7 @@ import pytest
 
 from tests.testing.crashes.running import run_pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 SHOP = """
 from quorate import task

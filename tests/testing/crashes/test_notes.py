@@ -4,7 +4,7 @@ import pytest
 
 from tests.testing.crashes.running import place_of, run_pytest, write_files
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 FILES = {
     "pytest.ini": "[pytest]\npythonpath = .",

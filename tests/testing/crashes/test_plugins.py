@@ -9,7 +9,7 @@ import pytest
 
 from tests.testing.crashes.running import run_pytest, write_files
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 FILES = {
     "shop.py": """
@@ -130,7 +130,7 @@ def test_each_broken_test_fails_and_the_right_one_passes(project, plugin):
     assert results.summary("test_parts").startswith("2 crashes in shop.py; it fails at 1\n")
 
 
-@pytest.mark.parametrize("plugin", [pytest.param(RERUNS, marks=pytest.mark.integration), FLAKY])
+@pytest.mark.parametrize("plugin", [pytest.param(RERUNS, marks=pytest.mark.long), FLAKY])
 def test_each_rerun_has_the_chosen_crash(project, plugin):
     results = run_with(project, *plugin, POINT, "-k", "twice")
 

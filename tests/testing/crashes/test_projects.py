@@ -6,7 +6,7 @@ import pytest
 
 from tests.testing.crashes.running import place_of, run_pytest, write_files
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 LIBRARIES = ".venv/lib/site-packages"
 FILES = {
@@ -521,7 +521,7 @@ def test_a_thin_task_fails_at_the_line_of_its_service(results, test, comment):
     assert f"before {place_of(FILES, comment)}\n" in results.errors[f"test_shop.test_{test}"]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_one_crash_in_a_module_that_the_run_imports_can_be_repeated(project):
     point = place_of(FILES, "Imported late")
 

@@ -14,7 +14,7 @@ from quorate.testing.crashes.points import Point
 from quorate.testing.crashes.sources import Sources
 from quorate.testing.crashes.trial import Scope, Trial
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 HERE = Path(__file__)
 NOTIFY = sa.text("INSERT OR IGNORE INTO notified VALUES (13)")

@@ -6,7 +6,7 @@ from tests.manual.pages import ROOT
 from tests.testing.crashes import pairs
 from tests.testing.crashes.running import run_pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def test_each_broken_handler_fails_at_its_line_and_each_right_one_passes():

@@ -102,7 +102,7 @@ def test_an_async_handler_cannot_wait_for_an_async_one_and_is_told_what_to_do(
     assert retried.submit(uses=True).result(timeout=60) == "weights"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "is_deferred"),
     [

@@ -9,7 +9,7 @@ from tests.processes import is_running
 from tests.waiting import until
 from tests.worker.hosts import END_SECONDS, interrupt_until_ended, until_ended
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(

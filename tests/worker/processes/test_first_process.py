@@ -11,7 +11,7 @@ from tests.processes import children_of
 from tests.waiting import until
 from tests.worker.hosts import END_SECONDS, WRAPPERS, interrupt_until_ended
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 WAITS_AT_IMPORT = "\nPath('pipe').read_text()\n"
 

@@ -8,7 +8,7 @@ import pytest
 from tests.waiting import until
 from tests.worker.hosts import END_SECONDS, until_ended
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 WATCHED = ("--restart-when-blocked", "1", "--liveness-file", "liveness")
 TWO_LEASES = 6  # In heartbeats.

@@ -5,7 +5,7 @@ import pytest
 from tests.waiting import until
 from tests.worker.hosts import END_SECONDS
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 HANDLERS = """
 import os, threading

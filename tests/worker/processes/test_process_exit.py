@@ -31,9 +31,7 @@ async def to_thread(context):
 """
 
 
-@pytest.mark.parametrize(
-    "type_", [pytest.param("database", marks=pytest.mark.integration), "to_thread"]
-)
+@pytest.mark.parametrize("type_", [pytest.param("database", marks=pytest.mark.long), "to_thread"])
 def test_a_worker_exits_although_a_thread_of_a_handler_never_ends(
     quorate_cluster, command_line, type_
 ):

@@ -30,7 +30,7 @@ STUBBORN = (
     "trap 'echo $$ > cleaned-{0}; exit' TERM; echo $$ > command-{0}; "
     "bash -mc '(trap \"\" TERM; echo $BASHPID > {0}; exec sleep 600) & wait' & wait"
 )
-slow, integration = pytest.mark.slow, pytest.mark.integration
+slow, integration = pytest.mark.slow, pytest.mark.long
 
 
 def start(host, *options, has_module=False):

@@ -51,7 +51,7 @@ def changed(number):
     )
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_worker_runs_the_new_code_and_outlives_a_syntax_error(
     command_line, quorate_cluster, tmp_path
 ):
@@ -75,7 +75,7 @@ def test_a_worker_runs_the_new_code_and_outlives_a_syntax_error(
         assert process.wait(60) == 0
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_local_cluster_applies_changed_declarations_and_suggests_a_task_that_works(
     command_line, free_port, tmp_path
 ):
@@ -104,7 +104,7 @@ def test_a_local_cluster_applies_changed_declarations_and_suggests_a_task_that_w
             assert client.limit("crm")["concurrency"] == 2
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_breakpoint_works_in_a_terminal_and_keeps_its_lease(command_line, free_port, tmp_path):
     (tmp_path / "shop.py").write_text(DEBUGGED)
     options = ("--nodes", "1", "--workers", "0", "--port", str(free_port), "--lease-seconds", "3")

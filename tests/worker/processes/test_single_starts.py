@@ -46,7 +46,7 @@ TYPES = ["batch", "loop", "process", "script", "thread"]
     "number",
     [
         pytest.param(signal.SIGTERM, marks=pytest.mark.slow),
-        pytest.param(signal.SIGKILL, marks=pytest.mark.integration),
+        pytest.param(signal.SIGKILL, marks=pytest.mark.long),
     ],
 )
 def test_a_task_that_is_cut_off_is_a_dead_letter_and_does_not_start_again(host, number):

@@ -10,7 +10,7 @@ from tests.processes import children_of
 from tests.waiting import until
 from tests.worker.hosts import END_SECONDS, interrupt_until_ended, until_ended
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 WRAPPER = """
 import signal, subprocess, sys, time

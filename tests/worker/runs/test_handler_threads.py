@@ -244,7 +244,7 @@ def long_leases(monkeypatch):
     monkeypatch.setattr("quorate.testing.cluster.ReplicaSettings", settings)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.usefixtures("eager_switches", "long_leases")
 def test_threads_that_start_the_next_task_keep_all_promises(quorate_cluster):
     """Runs that end on their thread are mixed with all that need the loop, cancels and a drain."""

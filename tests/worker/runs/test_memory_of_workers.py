@@ -17,7 +17,7 @@ from tests.waiting import until
 from tests.worker import hoarding_handlers
 
 pytestmark = [
-    pytest.mark.integration,
+    pytest.mark.long,
     pytest.mark.timeout(600),
     pytest.mark.skipif(sys.platform != "linux", reason="it needs MAP_POPULATE"),
 ]

@@ -175,7 +175,7 @@ def test_a_plain_workflow_may_return_after_its_timeout_but_starts_no_step(
     assert ended(quorate_cluster, flow)[1] == end
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("timeout_of", ["step", "task", "async step"])
 def test_a_worker_inside_a_program_reports_a_hung_thread_and_lets_the_retry_go(
     quorate_cluster, monkeypatch, caplog, timeout_of

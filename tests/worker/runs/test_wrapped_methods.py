@@ -63,7 +63,7 @@ def test_the_later_wrapper_of_another_library_stays():
 @pytest.mark.parametrize(
     "risk",
     [
-        pytest.param("hang.submit(); has_begun.wait()", marks=pytest.mark.integration),
+        pytest.param("hang.submit(); has_begun.wait()", marks=pytest.mark.long),
         "from quorate import Encrypted",
     ],
 )

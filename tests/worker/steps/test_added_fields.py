@@ -69,7 +69,7 @@ def ended_after(cluster, old, new):
     [
         (None, None),
         ("inputs", "inputs"),
-        pytest.param((None, "inputs"), marks=pytest.mark.integration),
+        pytest.param((None, "inputs"), marks=pytest.mark.long),
     ],
 )
 @pytest.mark.parametrize("kind", [Longer, OtherDefault, Model])

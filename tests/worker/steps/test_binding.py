@@ -184,9 +184,7 @@ CHANGES = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "match_steps", [None, pytest.param("inputs", marks=pytest.mark.integration)]
-)
+@pytest.mark.parametrize("match_steps", [None, pytest.param("inputs", marks=pytest.mark.long)])
 @pytest.mark.parametrize("form", CHANGES)
 def test_a_function_gets_its_data_as_they_were_when_it_was_made(quorate_cluster, form, match_steps):
     make, results = CHANGES[form]
@@ -231,7 +229,7 @@ def by_argument(context, calls):
 """
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_compiled_lambda_is_refused_and_a_compiled_function_runs(tmp_path, monkeypatch):
     (tmp_path / "compiled_flows.py").write_text(COMPILED)
     command = [sys.executable, "-m", "Cython.Build.Cythonize", "-3", "-i", "compiled_flows.py"]

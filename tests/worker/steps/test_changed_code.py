@@ -48,9 +48,9 @@ def order(calls, place=None):
 @pytest.mark.parametrize(
     "waits_at",
     [
-        pytest.param(0, marks=pytest.mark.integration),
+        pytest.param(0, marks=pytest.mark.long),
         2,
-        pytest.param(3, marks=pytest.mark.integration),
+        pytest.param(3, marks=pytest.mark.long),
     ],
 )
 @pytest.mark.parametrize("place", range(5))

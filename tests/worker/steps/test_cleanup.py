@@ -230,7 +230,7 @@ async def locked(context, calls, name):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("replay", [pytest.param(False, marks=pytest.mark.integration), True])
+@pytest.mark.parametrize("replay", [pytest.param(False, marks=pytest.mark.long), True])
 @pytest.mark.parametrize("ending", ["fails", "returns", "breaks"])
 def test_abandoned_generators_are_closed_before_the_next_step(quorate_cluster, ending, replay):
     calls = SharedList()
@@ -373,7 +373,7 @@ def test_a_retry_goes_on_past_a_logout_that_is_no_compensation(quorate_cluster, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("replay", [pytest.param(False, marks=pytest.mark.integration), True])
+@pytest.mark.parametrize("replay", [pytest.param(False, marks=pytest.mark.long), True])
 @pytest.mark.parametrize("how", ["left", "kept", "inside", "in a branch"])
 def test_a_restart_waits_for_the_cleanup_of_a_generator(quorate_cluster, how, replay):
     calls = SharedList()

@@ -395,7 +395,7 @@ def test_middleware_that_gives_up_fails_the_step(quorate_cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_first", "attempts"),
-    [(True, 1), (False, 1), pytest.param(False, 2, marks=pytest.mark.integration)],
+    [(True, 1), (False, 1), pytest.param(False, 2, marks=pytest.mark.long)],
 )
 def test_the_last_timeout_fails_the_step(quorate_cluster, is_first, attempts):
     calls = SharedList()
@@ -462,8 +462,8 @@ def test_a_first_step_that_was_cut_off_is_compensated_after_a_cancel(quorate_clu
     ("how", "charges"),
     [
         ("dies", 2),
-        pytest.param("is slow", 2, marks=pytest.mark.integration),
-        pytest.param("hangs", 1, marks=pytest.mark.integration),
+        pytest.param("is slow", 2, marks=pytest.mark.long),
+        pytest.param("hangs", 1, marks=pytest.mark.long),
     ],
 )
 def test_a_step_in_a_process_is_compensated_after_that_has_ended(

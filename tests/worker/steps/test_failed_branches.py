@@ -56,7 +56,7 @@ async def nested(first, second):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("replay", [False, pytest.param(True, marks=pytest.mark.integration)])
+@pytest.mark.parametrize("replay", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize("join", [asyncio.gather, in_group, nested])
 def test_the_other_branch_compensates_once_its_child_has_stopped(quorate_cluster, join, replay):
     calls = SharedList()

@@ -55,7 +55,7 @@ async def outcome(value):
     "seed",
     [
         pytest.param(0, marks=pytest.mark.slow),
-        *(pytest.param(n, marks=pytest.mark.integration) for n in (1, 2, 4)),
+        *(pytest.param(n, marks=pytest.mark.long) for n in (1, 2, 4)),
         *(pytest.param(SEED + n, marks=pytest.mark.search) for n in range(4, 30)),
     ],
 )

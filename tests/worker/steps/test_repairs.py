@@ -40,7 +40,7 @@ REPAIRS = {
 
 
 @pytest.mark.parametrize("repair", REPAIRS)
-@pytest.mark.parametrize("is_in_child", [pytest.param(False, marks=pytest.mark.integration), True])
+@pytest.mark.parametrize("is_in_child", [pytest.param(False, marks=pytest.mark.long), True])
 def test_each_name_of_retry_keeps_the_key_of_a_charge_that_was_booked(shop, repair, is_in_child):
     pay = charging(shop)
     handle = shop.begin(*[month_of(pay)] * is_in_child, pay, broken="charge")

@@ -79,7 +79,7 @@ def retried(cluster, handle, **options):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("depth", [0, pytest.param(2, marks=pytest.mark.integration)])
+@pytest.mark.parametrize("depth", [0, pytest.param(2, marks=pytest.mark.long)])
 @pytest.mark.parametrize("how", ["id", "filter", "dead letters"])
 def test_a_retry_resumes_a_failed_child(quorate_cluster, depth, how):
     broken["ship book"] = GiveUp("no van")

@@ -79,9 +79,9 @@ async def test_a_difference_is_found(monkeypatch, difference):
     assert f"because the {difference[0]} of CPython 3." in await self_check.refusal()
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
-    "flow", [on_loop, on_thread, pytest.param(in_process, marks=pytest.mark.integration)]
+    "flow", [on_loop, on_thread, pytest.param(in_process, marks=pytest.mark.long)]
 )
 @pytest.mark.parametrize("difference", DIFFERENCES[0:3:2])
 def test_a_workflow_is_left_to_another_worker(quorate_cluster, monkeypatch, difference, flow):

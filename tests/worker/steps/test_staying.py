@@ -152,7 +152,7 @@ def test_a_worker_that_stops_does_not_wait_for_it(begin, quorate_cluster):
     assert handle.task()["status"] in ("pending", "blocked")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("wait", [unserved, signal])
 def test_the_stay_does_not_count_towards_the_timeout(begin, wait):
     handle = begin(1, wait, timeout=2, max_attempts=1)

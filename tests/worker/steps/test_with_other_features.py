@@ -75,7 +75,7 @@ def test_a_plain_task_that_is_being_cancelled_has_no_duplicates(quorate_cluster,
     assert stubborn.handler.using(unique="unfinished").submit().id != dying.id
 
 
-@pytest.mark.parametrize("depth", [pytest.param(1, marks=pytest.mark.integration), 2])
+@pytest.mark.parametrize("depth", [pytest.param(1, marks=pytest.mark.long), 2])
 @pytest.mark.parametrize("end", ["cancel", "cancel-running", "force", "delete", "return", "fail"])
 def test_a_key_is_held_until_all_descendants_have_stopped(
     quorate_cluster, client, stubborn, end, depth

@@ -13,7 +13,7 @@ from tests.chaos.simulation.stage import Stage, engine
     "how",
     [
         "cut_power",
-        pytest.param("kill", marks=pytest.mark.integration),
+        pytest.param("kill", marks=pytest.mark.long),
     ],
 )
 def test_a_voter_that_restarts_remembers_its_vote(make_stage, how):

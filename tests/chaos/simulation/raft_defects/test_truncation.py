@@ -87,7 +87,7 @@ def test_what_was_in_flight_on_a_broken_link_is_sent_again_and_nothing_is_lost(
         stage.verify()
 
 
-@pytest.mark.parametrize("entries", [50, 200, pytest.param(800, marks=pytest.mark.integration)])
+@pytest.mark.parametrize("entries", [50, 200, pytest.param(800, marks=pytest.mark.long)])
 def test_divergent_entries_rejoin_within_two_seconds(stage, entries):
     """D11. An isolated leader and its successor each append the same number of entries."""
     leader = stage.form()

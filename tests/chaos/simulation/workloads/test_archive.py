@@ -7,7 +7,7 @@ import pytest
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import Verdict, simulate
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 def test_archived_tasks_outlast_faults():

@@ -45,7 +45,7 @@ def test_a_new_member_and_a_node_that_lost_its_packs_get_all_bodies():
     assert wanted <= {name for name, count in report.counters.items() if count}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("plan", "bug", "rule"),
     [
@@ -81,7 +81,7 @@ def test_only_high_seeds_draw_large_bodies_by_themselves():
     assert min(drawn) >= ALL_FEATURES_FROM
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_erased_tenants_leave_the_state_and_the_disks():
     report = simulate(draw(6, profile="erased"))
 

@@ -30,7 +30,7 @@ def test_an_unknown_knob_is_refused():
         draw(0).changed(editers=1)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_example_of_the_manual_holds_and_finds_its_bug(command_line):
     package = command_line.directory / "examples_of_workloads"
     (package / "delays").mkdir(parents=True)

@@ -5,7 +5,7 @@ import pytest
 from quorate.chaos.simulation.plan import draw
 from quorate.chaos.simulation.runner import Verdict, simulate
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("profile", ["store", "full-store"])

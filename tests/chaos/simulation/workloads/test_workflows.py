@@ -24,7 +24,7 @@ SHORT = replace(
 )
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_workflows_survive_an_upgrade_and_the_leader():
     upgrades = [Fault(1.0 + number / 2, "upgrade", (f"node{number}",)) for number in (1, 2, 3)]
     faults = (*upgrades, Fault(6.0, "kill", ("leader",)), Fault(7.0, "start_all"))

@@ -130,7 +130,7 @@ def allow_lookups(drivers):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.integration) for seed in SLOW_SEEDS)]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in SLOW_SEEDS)]
 )
 def test_random_commands_have_the_same_effects(seed):
     rng = random.Random(seed)

@@ -41,7 +41,7 @@ def compare_with_copies(seed, version, monkeypatch):
         pytest.param(4, range(12), id="4-some", marks=pytest.mark.slow),
         pytest.param(4, NEW_SEEDS, id="4-new", marks=pytest.mark.search),
         pytest.param(NEWEST_VERSION, range(4), id="some", marks=pytest.mark.slow),
-        pytest.param(NEWEST_VERSION, range(4, 12), id="more", marks=pytest.mark.integration),
+        pytest.param(NEWEST_VERSION, range(4, 12), id="more", marks=pytest.mark.long),
         pytest.param(NEWEST_VERSION, NEW_SEEDS, id="new", marks=pytest.mark.search),
     ],
 )

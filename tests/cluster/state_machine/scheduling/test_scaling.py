@@ -26,7 +26,7 @@ def steps_of_a_task(case, size):
     return steps.total / tasks
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "size"),
     [
@@ -34,11 +34,11 @@ def steps_of_a_task(case, size):
         ("hosts_uneven_tenants", 50),
         ("tags_of_tenants", 20),
         ("tags_of_tenants_shared_limit", 20),
-        pytest.param("tags_of_tenants_queue_limit", 20, marks=pytest.mark.integration),
-        pytest.param("tags_of_tenants_tenant_limit", 20, marks=pytest.mark.integration),
-        pytest.param("required_tags_shared_limit", 20, marks=pytest.mark.integration),
+        pytest.param("tags_of_tenants_queue_limit", 20, marks=pytest.mark.long),
+        pytest.param("tags_of_tenants_tenant_limit", 20, marks=pytest.mark.long),
+        pytest.param("required_tags_shared_limit", 20, marks=pytest.mark.long),
         ("required_tags_weights", 20),
-        pytest.param("required_tags_queue_limit", 20, marks=pytest.mark.integration),
+        pytest.param("required_tags_queue_limit", 20, marks=pytest.mark.long),
         ("own_queues_shared_rate", 20),
         ("own_tags_served_queues", 6),
     ],

@@ -258,7 +258,7 @@ class History:
     "seeds",
     [
         pytest.param(range(2), id="few"),
-        pytest.param(range(2, 6), id="some", marks=pytest.mark.integration),
+        pytest.param(range(2, 6), id="some", marks=pytest.mark.long),
         pytest.param(range(6, 200), id="many", marks=pytest.mark.search),
     ],
 )

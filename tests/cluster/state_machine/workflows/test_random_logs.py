@@ -47,7 +47,7 @@ def play(seed, count):
     "seeds",
     [
         pytest.param(range(1), id="some", marks=pytest.mark.slow),
-        pytest.param(range(1, 2), id="more", marks=pytest.mark.integration),
+        pytest.param(range(1, 2), id="more", marks=pytest.mark.long),
         pytest.param(range(2, 60), id="many", marks=pytest.mark.search),
     ],
 )

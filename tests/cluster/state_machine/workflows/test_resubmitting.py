@@ -382,7 +382,7 @@ def test_a_signal_out_of_order_is_not_stored(driver):
     "seeds",
     [
         pytest.param(range(1), id="few", marks=pytest.mark.slow),
-        pytest.param(range(1, 2), id="more", marks=pytest.mark.integration),
+        pytest.param(range(1, 2), id="more", marks=pytest.mark.long),
         pytest.param(range(2, 60), id="many", marks=pytest.mark.search),
     ],
 )

@@ -14,7 +14,7 @@ from quorate.testing.cluster import MemoryCluster
 from tests.gateway.access.providers.terminal import log_in
 from tests.waiting import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

@@ -239,7 +239,7 @@ def test_too_many_groups_are_refused_at_the_login(set_up, kind, count, cause):
     assert cause in refusal(company.log_in())
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "changes", "expected"),
     [

@@ -133,7 +133,7 @@ def wrongs_of(cluster, numbers):
     "numbers",
     [
         range(15),
-        pytest.param(range(15, 100), marks=pytest.mark.integration),
+        pytest.param(range(15, 100), marks=pytest.mark.long),
         pytest.param(range(SEED, SEED + 250), marks=pytest.mark.search),
     ],
     ids=lambda numbers: f"{numbers.start}-{numbers.stop}",
@@ -142,7 +142,7 @@ def test_the_books_balance_and_nothing_ships_unpaid(quorate_cluster, numbers):
     assert wrongs_of(quorate_cluster, numbers) == []
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("bug", "wrong"), [({"discards_signals": False}, "unpaid"), ({"keeps_keys": False}, "has {")]
 )

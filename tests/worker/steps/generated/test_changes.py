@@ -34,7 +34,7 @@ def judged(cluster, first, count):
     ("first", "count"),
     [
         pytest.param(0, 30, marks=pytest.mark.slow),
-        pytest.param(30, 170, marks=pytest.mark.integration),
+        pytest.param(30, 170, marks=pytest.mark.long),
         pytest.param(200, 500, marks=pytest.mark.search),
     ],
 )
@@ -57,7 +57,7 @@ BUGS = {
 }
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_judge_finds_a_planted_bug(quorate_cluster, monkeypatch, bug):
     patch, seed = BUGS[bug]

@@ -33,7 +33,7 @@ from tests.seeds import SEED
 from tests.worker.steps.generated.advice import BillingTrials
 from tests.worker.steps.generated.trials import Report, Settings, run_trials
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 
 ROUNDS_MAX = 5
 

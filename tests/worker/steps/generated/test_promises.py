@@ -11,7 +11,7 @@ from tests.worker.steps.generated.trials import Settings, run_trials
 
 @pytest.mark.parametrize(
     "count",
-    [pytest.param(5, marks=pytest.mark.slow), pytest.param(30, marks=pytest.mark.integration)],
+    [pytest.param(5, marks=pytest.mark.slow), pytest.param(30, marks=pytest.mark.long)],
 )
 def test_workflows_that_are_interrupted_at_one_point_have_the_right_effects(count):
     report = run_trials(Settings(seed=SEED, programs=count, points=1))
@@ -31,7 +31,7 @@ def test_a_thousand_interrupted_workflows_have_the_right_effects(points):
     "count",
     [
         pytest.param(4, marks=pytest.mark.slow),
-        pytest.param(20, marks=pytest.mark.integration),
+        pytest.param(20, marks=pytest.mark.long),
         pytest.param(300, marks=pytest.mark.search),
     ],
 )

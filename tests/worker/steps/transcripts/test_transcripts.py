@@ -31,7 +31,7 @@ def released_digests(first, last, directory):
     ("first", "last"),
     [
         pytest.param(1, 20, marks=pytest.mark.slow),
-        pytest.param(21, 300, marks=pytest.mark.integration),
+        pytest.param(21, 300, marks=pytest.mark.long),
     ],
 )
 def test_generated_workflows_start_and_save_what_they_did_in_the_release(first, last, tmp_path):

@@ -1,4 +1,4 @@
-"""The long checks drop no test, hide no failure, and leave no process."""
+"""The checks drop no test, hide no failure, and leave no process."""
 
 import json
 import os
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.long_check_parts import ALONE, CHECKS, WITH_DOCKER, Check
+from tests.check_parts import ALONE, CHECKS, PATHS, WITH_DOCKER
 from tests.suites import SUITES
 
 pytestmark = pytest.mark.slow
@@ -20,10 +20,10 @@ ROOT = Path(__file__).parents[1]
 # The runner, with shell scripts as its parts.
 PROGRAM = """
 import json, sys
-from tests.long_checks import Part, main
+from tests.checks import Part, main
 scripts = json.loads(sys.argv.pop())
 parts = [Part(n, ["sh", "-c", scripts[n]], "docker" in n, "alone" in n) for n in scripts]
-sys.exit(main({"integrations": parts}))
+sys.exit(main({"long": lambda: parts}))
 """
 COMMIT = "git -c user.name=a -c user.email=a@example.com commit --quiet --allow-empty --message=a"
 
@@ -42,7 +42,7 @@ def shell(checkout, script):
 def start(checkout, scripts, *options, **variables):
     variables |= {"PATH": os.environ["PATH"], "PYTHONPATH": ROOT, "TMPDIR": checkout / "build"}
     return subprocess.Popen(
-        [sys.executable, "-c", PROGRAM, "integrations", *options, json.dumps(scripts)],
+        [sys.executable, "-c", PROGRAM, "long", *options, json.dumps(scripts)],
         cwd=checkout,
         env=variables,
         stdout=subprocess.PIPE,
@@ -73,7 +73,20 @@ def test_a_failure_in_the_first_part_does_not_hide_the_others(checkout):
 
     assert status == 1
     assert rows == ["a FAILED 1 failed, 2 passed", "b passed 3 passed, 4 skipped", "c FAILED"]
-    assert "planted" in (checkout / "build/integrations/a.log").read_text()
+    assert "planted" in (checkout / "build/checks/long/a.log").read_text()
+
+
+def test_the_output_has_the_log_of_a_failed_part_and_ends_with_all_counts(checkout):
+    scripts = {
+        "a": "echo planted; echo '1 failed, 2 passed, 1 error in 0.10s'; exit 1",
+        "b": "echo hidden; echo '3 passed, 4 skipped in 1.00s'",
+    }
+
+    said = start(checkout, scripts).communicate()[0]
+
+    assert "planted" in said
+    assert "hidden" not in said
+    assert said.endswith("\n5 passed, 2 failed, 4 skipped\n")
 
 
 def test_the_slowest_tests_of_all_parts_are_printed(checkout):
@@ -164,50 +177,44 @@ def test_an_interrupted_part_can_clean_up_and_leaves_no_process(checkout, ending
 
 
 @pytest.mark.scan
-@pytest.mark.parametrize("check", CHECKS.values(), ids=CHECKS)
-def test_the_list_of_parts_names_only_what_exists(check):
-    paths = [path for each in check.paths.values() for path in each]
+def test_the_list_of_parts_names_only_what_exists():
+    paths = [path for each in PATHS.values() for path in each]
 
     assert [path for path in paths if not (ROOT / path).exists() or paths.count(path) > 1] == []
-    assert check.shards.keys() <= {*check.paths, *check.commands}
-    for name in check.paths.keys() & check.commands.keys():
+    assert PATHS.keys() >= {*WITH_DOCKER, *ALONE}
+
+
+@pytest.mark.scan
+@pytest.mark.parametrize("check", CHECKS.values(), ids=CHECKS)
+def test_a_command_that_replaces_a_part_runs_its_tests(check):
+    for name in PATHS.keys() & check.commands.keys():
         script = (ROOT / check.commands[name][0]).read_text()
-        assert f"pytest {' '.join(check.paths[name])} " in script
+        assert f"pytest {' '.join(PATHS[name])} " in script
 
 
 @pytest.mark.scan
-def test_the_needs_of_parts_name_only_what_exists():
-    names = {name for check in CHECKS.values() for name in (*check.paths, *check.commands)}
+def test_each_suite_belongs_to_one_check_or_to_the_search():
+    checked = [suite for check in CHECKS.values() for suite in check.suites.split(",")]
 
-    assert names >= {*WITH_DOCKER, *ALONE}
-
-
-@pytest.mark.scan
-def test_each_suite_belongs_to_the_gate_the_search_or_one_long_check():
-    long = [suite for check in CHECKS.values() for suite in check.suites.split(",")]
-
-    assert sorted(["quick", "scan", "slow", "search", *long]) == sorted(SUITES)
-
-
-def test_each_shard_has_a_part():
-    parts = Check("slow", {}, {"a": ["printenv", "QUORATE_TEST_SHARD"]}, {"a": 2}).parts()
-
-    given = {part.name: subprocess.check_output(part.command) for part in parts}
-    assert given == {"a-1": b"1/2\n", "a-2": b"2/2\n"}
+    assert sorted(["scan", "search", *checked]) == sorted(SUITES)
 
 
 def collect(command):
-    said = subprocess.check_output([*command, "--collect-only", "--quiet"], cwd=ROOT, text=True)
+    said = subprocess.check_output([*command, "--collect-only"], cwd=ROOT, text=True)
     return [line for line in said.splitlines() if re.match(r"\S+\.py::", line)]
 
 
-@pytest.mark.extended
-@pytest.mark.timeout(1200)  # It imports all tests twice.
-@pytest.mark.parametrize("check", CHECKS.values(), ids=CHECKS)
-def test_every_test_of_a_check_is_in_exactly_one_part(check):
-    whole = collect([sys.executable, "-m", "pytest", f"--suite={check.suites}"])
+@pytest.mark.long
+def test_every_test_is_in_exactly_one_part_of_one_check():
+    pytest_alone = [sys.executable, "-m", "pytest", "--quiet"]
+    # With all suites, no file and no function is left out.
+    whole = collect([*pytest_alone, f"--suite={','.join(SUITES)}"])
+    commands = [
+        [*pytest_alone, "--suite=scan,search"],
+        *(c.pytest_command(name) for c in CHECKS.values() for name in PATHS if c.files(name)),
+    ]
 
-    in_parts = Counter(test for name in check.paths for test in collect(check.pytest_command(name)))
+    in_parts = Counter(test for command in commands for test in collect(command))
 
     assert whole
     assert in_parts == dict.fromkeys(whole, 1)

@@ -1,6 +1,6 @@
-"""`make integrations` and `make extended`: runs a check's parts side by side, and prints a table.
+"""Runs the parts of a check side by side, and prints a table. `make test` and the others call it.
 
-A part that fails does not stop the others. `tests/long_check_parts.py` lists the parts.
+A part that fails does not stop the others. `tests/check_parts.py` lists the checks and their parts.
 """
 
 from __future__ import annotations
@@ -15,17 +15,19 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.long_check_parts import CHECKS, Part
+from tests.check_parts import CHECKS, Part
 from tests.orphans import adopt_orphans, end_orphans
 
 ENDING_SECONDS = 60.0  # Interrupted parts have this long to remove their containers and clusters.
 SUMMARY = re.compile(r"^(?:=+ )?(\d+ \w+(?:, \d+ \w+)*) in \d+\.\d+s\b", re.MULTILINE)
 DURATION = re.compile(r"^(\d+\.\d+)s (?:setup|call|teardown) +(.+)", re.MULTILINE)
-SLOWEST = 20
+SLOWEST = 10
 PASSED, PASSED_BEFORE, FAILED = "passed", "passed before", "FAILED"
 
 
@@ -140,7 +142,8 @@ class Run:
             )
         _say(_row(name, outcome))
         if result == FAILED:
-            _say(f"  See {self._log(name)}. The tests' files are in {started.scratch}.")
+            _say(self._log(name).read_text(errors="replace"))
+            _say(f"The files of the tests of {name} are in {started.scratch}.")
         else:
             shutil.rmtree(started.scratch, ignore_errors=True)
 
@@ -158,15 +161,27 @@ def _tested_commit() -> str | None:
 
 
 def _counts(log: Path) -> str:
-    """The last summary of pytest in *log*. Deselected tests belong to other suites or shards."""
+    """The last summary of pytest in *log*. Deselected cases belong to other suites."""
     last = ["", *SUMMARY.findall(log.read_text(errors="replace"))][-1]
     return ", ".join(count for count in last.split(", ") if "deselected" not in count)
 
 
+def _total(outcomes: Iterable[Outcome]) -> str:
+    """The counts of all parts' tests. An error in a fixture counts as a failure."""
+    total: Counter[str] = Counter()
+    for outcome in outcomes:
+        total.update({word: int(n) for n, word in re.findall(r"(\d+) (\w+)", outcome.counts)})
+    failed = total["failed"] + total["error"] + total["errors"]
+    return f"{total['passed']} passed, {failed} failed, {total['skipped']} skipped"
+
+
 def _row(name: str, outcome: Outcome) -> str:
-    minutes, seconds = divmod(round(outcome.seconds), 60)
-    took = f"{minutes}:{seconds:02}" if outcome.seconds else ""
+    took = _minutes(outcome.seconds) if outcome.seconds else ""
     return f"{name:24} {outcome.result:13} {took:>6}  {outcome.counts}".rstrip()
+
+
+def _minutes(seconds: float) -> str:
+    return "{}:{:02}".format(*divmod(round(seconds), 60))
 
 
 def _say(line: str) -> None:
@@ -174,7 +189,7 @@ def _say(line: str) -> None:
 
 
 def _choose(parts: list[Part], words: list[str]) -> list[Part]:
-    """The parts that *words* name, in that order. `newest` stands for each part `newest-…`."""
+    """The parts that *words* name, in that order. `oldest` stands for each part `oldest-…`."""
     chosen = {}
     for word in words:
         if not (named := [part for part in parts if f"{part.name}-".startswith(f"{word}-")]):
@@ -183,16 +198,16 @@ def _choose(parts: list[Part], words: list[str]) -> list[Part]:
     return list(chosen.values()) or parts
 
 
-def main(checks: dict[str, list[Part]]) -> int:
+def main(checks: Mapping[str, Callable[[], list[Part]]]) -> int:
     """Run parts as the command line says. The exit status is 0 only if all of them have passed."""
-    parser = argparse.ArgumentParser(prog="python -m tests.long_checks", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.checks", description=__doc__)
     parser.add_argument("check", choices=checks)
     parser.add_argument("parts", nargs="*", help="the parts to run; by default, all")
     parser.add_argument("--processes", type=int, default=3, help="how many parts run at a time")
     parser.add_argument("--resume", action="store_true", help="skip what passed on this commit")
     parser.add_argument("--list", action="store_true", help="only print the names, as JSON")
     options = parser.parse_args()
-    parts = _choose(checks[options.check], options.parts)
+    parts = _choose(checks[options.check](), options.parts)
     if options.list:
         _say(json.dumps([part.name for part in parts]))
         return 0
@@ -202,7 +217,7 @@ def main(checks: dict[str, list[Part]]) -> int:
         signal.signal(ending, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # `nohup` ignores it.
         signal.signal(signal.SIGHUP, signal.default_int_handler)
-    logs = Path("build", options.check)
+    logs = Path("build/checks", options.check)
     logs.mkdir(parents=True, exist_ok=True)
     run, began = Run(parts, logs), time.monotonic()
     if options.resume:
@@ -213,17 +228,19 @@ def main(checks: dict[str, list[Part]]) -> int:
     finally:
         run.stop()
 
-    _say("\nThe slowest tests:")
-    for seconds, test in run.slowest():
+    if slowest := run.slowest():
+        _say("\nThe slowest tests:")
+    for seconds, test in slowest:
         _say(f"{seconds:5.0f} s  {test}")
     _say(f"\n{'part':24} {'result':13} {'time':>6}  tests")
     for name, outcome in run.outcomes.items():
         _say(_row(name, outcome))
     passed = sum(each.result in {PASSED, PASSED_BEFORE} for each in run.outcomes.values())
-    minutes = (time.monotonic() - began) / 60
-    _say(f"\n{passed} of {len(parts)} parts passed, in {minutes:.0f} min. The logs are in {logs}.")
+    took = _minutes(time.monotonic() - began)
+    _say(f"\n{passed} of {len(parts)} parts passed, in {took} min. The logs are in {logs}.")
+    _say(_total(run.outcomes.values()))
     return 0 if passed == len(parts) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main({name: check.parts() for name, check in CHECKS.items()}))
+    sys.exit(main({name: check.parts for name, check in CHECKS.items()}))
