@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.base.values.new_task import Backoff
-from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
+from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM, NEWEST_VERSION
 from quorate.cluster.state_machine import timers
 from quorate.cluster.state_machine.machine import StateMachine
 from quorate.cluster.state_machine.read_only.wanted_slots import CountMissingSlots
@@ -25,7 +25,7 @@ ABLE = {"runs_steps": True, "replay": FunctionDriver.replay}
 BROKEN, SIBLING = "1-of-one-command", "2-of-one-command"
 
 
-def beside_a_busy_worker(version=LAST_ATTEMPTS_FROM, **options):
+def beside_a_busy_worker(version=NEWEST_VERSION, **options):
     """`sound` is busy with `long`, and the task `a` runs on the broken worker."""
     driver = FunctionDriver(version)
     driver.worker("sound", **ABLE)
