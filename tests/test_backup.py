@@ -13,13 +13,13 @@ from quorate.client.client import Client
 from quorate.client.errors import EventsGone, LeaseLost
 from quorate.node.local.cluster import LocalCluster, LocalSettings
 from tests.conftest import CommandLine
-from tests.suites import others_in_search
+from tests.seeds import SEED
 from tests.waiting import wait_until
 
 StartCluster = Callable[..., Awaitable[LocalCluster]]
 
 
-@pytest.mark.search
+@pytest.mark.faults
 async def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
     start_cluster: StartCluster, command_line: CommandLine, tmp_path: Path, free_port: int
 ) -> None:
@@ -72,7 +72,7 @@ async def test_a_backup_under_load_has_all_that_was_acknowledged_before_it(
 
 
 @pytest.mark.faults
-@pytest.mark.parametrize("seed", others_in_search(5, 8))
+@pytest.mark.parametrize("seed", [5, pytest.param(SEED, marks=pytest.mark.search)])
 async def test_nodes_that_are_killed_while_a_restored_cluster_forms_lose_nothing(
     command_line: CommandLine,
     small_cluster: list[str],

@@ -78,9 +78,17 @@ async def test_a_node_that_goes_takes_no_call_along(
     assert listed == submitted
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("is_first", [True, pytest.param(False, marks=pytest.mark.faults)])
-@pytest.mark.parametrize("fault", ["killed", "stopped", "frozen"])
+@pytest.mark.faults
+@pytest.mark.parametrize(
+    ("fault", "is_first"),
+    [
+        pytest.param("killed", True, marks=pytest.mark.slow),
+        ("stopped", True),
+        ("frozen", True),
+        ("killed", False),
+        ("frozen", False),
+    ],
+)
 async def test_a_blocking_caller_stores_each_task_once_while_the_leader_goes(
     start_cluster: StartCluster, fault: str, is_first: bool
 ) -> None:

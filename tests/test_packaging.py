@@ -104,7 +104,7 @@ def run_installed(wheel, site, program):
     )
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["unpacked_archive", "clone_without_links"])
 def test_sources_without_links_give_the_same_working_wheel(
     request, source, wheel_names, tmp_path, monkeypatch
@@ -145,6 +145,7 @@ def test_an_editable_installation_without_links_is_refused(clone_without_links, 
         next(builder.build(directory=str(tmp_path), versions=["editable"]))
 
 
+@pytest.mark.long
 def test_by_default_pip_neither_compiles_nor_installs_the_compiler(built):
     wheel, output = built
 
@@ -153,7 +154,7 @@ def test_by_default_pip_neither_compiles_nor_installs_the_compiler(built):
     assert "Collecting mypy" not in output
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("wish", "message", "wheels"),
     [
@@ -169,7 +170,7 @@ def test_a_build_that_cannot_compile_says_why(tmp_path, wish, message, wheels):
     assert len(list(tmp_path.glob("*.whl"))) == wheels
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_the_workflows_pass_their_linter():
     if shutil.which("actionlint") is None:
         pytest.skip("actionlint is not installed")
@@ -186,7 +187,7 @@ def test_the_wheel_installs_only_its_package_and_so_no_pth_file(wheel_names, pro
     assert installed == {"quorate", f"quorate-{project['version']}.dist-info"}
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_program_may_have_packages_with_the_names_of_our_parts(built, tmp_path):
     for name in PACKAGES:
         (tmp_path / name).mkdir()

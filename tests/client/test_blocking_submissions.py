@@ -81,6 +81,7 @@ async def link(url):
     await relay.stop()
 
 
+@pytest.mark.slow
 @on_the_nodes_loop
 async def test_a_direct_submission_gives_the_same_task_and_handle(link, queue):
     options = {"queue": queue, "meta": {"a": "é"}, "priority": "high", "delay": 3600}
@@ -169,6 +170,7 @@ async def test_only_pythons_own_sockets_are_used_directly(url, sockets, is_direc
     await asyncio.to_thread(test)
 
 
+@pytest.mark.slow
 @on_the_nodes_loop
 async def test_large_and_unsendable_data_are_treated_as_before(link, queue):
     large = "x" * 2_000_000
@@ -243,6 +245,7 @@ async def test_a_lost_answer_is_never_reported_as_not_stored(link, queue, monkey
     await link.run(test, patience_seconds=0.5)
 
 
+@pytest.mark.slow
 @on_the_nodes_loop
 async def test_closing_the_client_ends_its_call_and_both_connections(link):
     def test(client):
@@ -261,6 +264,7 @@ async def test_closing_the_client_ends_its_call_and_both_connections(link):
     await link.run(test)
 
 
+@pytest.mark.slow
 @on_the_nodes_loop
 async def test_many_threads_each_get_the_answer_to_their_own_call(link, queue):
     def test(client):
@@ -273,6 +277,7 @@ async def test_many_threads_each_get_the_answer_to_their_own_call(link, queue):
     await link.run(test)
 
 
+@pytest.mark.slow
 @on_the_nodes_loop
 async def test_it_works_with_tls_a_client_certificate_and_a_token(replica, tmp_path, queue):
     authority = trustme.CA()
@@ -342,6 +347,7 @@ async def test_a_proxy_that_passes_only_websockets_costs_one_retry(replica, queu
     assert len(posts) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 def test_a_fork_does_not_read_the_answers_of_its_parent(small_cluster, queue):
     def submit_some(client):

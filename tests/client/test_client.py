@@ -177,6 +177,7 @@ async def test_an_answer_that_stays_out_says_whether_it_may_have_happened(
             await client.submit("a", 1)
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_down_does_not_hide_why_another_refuses(free_port: int) -> None:
     full, down = Problem("cluster_full", "no room"), f"http://127.0.0.1:{free_port}"
     # Each round through the nodes ends with the one that is down.
@@ -225,6 +226,7 @@ async def test_whose_turn_does_not_come_is_told_that_nothing_was_sent(
         ended.pop().result()
 
 
+@pytest.mark.slow
 async def test_who_waits_for_a_turn_where_all_are_refused_is_refused_alike(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -238,6 +240,7 @@ async def test_who_waits_for_a_turn_where_all_are_refused_is_refused_alike(
     assert {type(one) for one in ended} == {ClusterFull}
 
 
+@pytest.mark.slow
 async def test_a_turn_that_comes_late_comes_as_long_as_others_are_answered(
     url: str, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

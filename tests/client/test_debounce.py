@@ -157,6 +157,7 @@ def test_the_id_of_a_row_changes_only_the_task_that_it_has_joined(client):
     assert client.task(newest)["status"] == "scheduled"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follow", ["watch", "output"])
 def test_a_handle_stays_with_the_task_that_it_has_followed(quorate_cluster, client, follow):
     quorate_cluster.serve(reindex)
@@ -192,6 +193,7 @@ def test_contradictory_options_are_refused_by_name(client):
         client.put_schedule("s", reindex.using(debounce=1).submission("b"), every=60)
 
 
+@pytest.mark.slow
 def test_a_child_cannot_be_debounced(quorate_cluster):
     @task("parent", max_attempts=1)
     async def parent(context: Context) -> None:

@@ -99,6 +99,7 @@ def test_an_invalid_variable_is_named(monkeypatch):
         default_settings()
 
 
+@pytest.mark.slow
 def test_a_handler_submits_to_the_default_cluster(quorate_cluster):
     quorate_cluster.serve(greet)
 

@@ -115,6 +115,7 @@ async def test_a_task_that_has_not_ended_in_time_is_a_timeout(client: Client, qu
         await handle.result(timeout=0)
 
 
+@pytest.mark.slow
 async def test_waiting_for_a_worker_that_is_not_there_is_logged_once(
     client: Client, queue: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -129,6 +130,7 @@ async def test_waiting_for_a_worker_that_is_not_there_is_logged_once(
     assert warning.endswith(f": no worker serves the type a in the queue {queue}")
 
 
+@pytest.mark.slow
 async def test_the_wait_is_on_the_server() -> None:
     seen: list[dict[str, object]] = []
     async with stranger(Problem("no_quorum", "why"), seen) as url, Client(url) as client:
@@ -178,6 +180,7 @@ async def test_that_there_is_no_result_is_said_by_the_leader(url: str, queue: st
         assert confirmed is None
 
 
+@pytest.mark.slow
 async def test_a_task_that_nobody_can_be_asked_about_is_a_timeout(free_port: int) -> None:
     async with Client(f"http://127.0.0.1:{free_port}") as client:
         with pytest.raises(TimeoutError, match="has an unknown status") as timeout:

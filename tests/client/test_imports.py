@@ -27,6 +27,7 @@ print(*sys.modules)
 """
 
 
+@pytest.mark.slow
 def test_declaring_and_submitting_tasks_loads_no_module_of_a_node(quorate_cluster):
     command = [sys.executable, "-c", PROGRAM, quorate_cluster.url]
 

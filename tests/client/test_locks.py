@@ -512,6 +512,7 @@ def test_a_read_only_process_takes_no_lock(blocking, caplog):
     assert (blocking.buckets(), caplog.text) == ([], "")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_renewals")
 def test_a_workflow_locks_inside_a_step_and_nowhere_else(quorate_cluster, blocking):
     def export():
@@ -532,6 +533,7 @@ def test_a_workflow_locks_inside_a_step_and_nowhere_else(quorate_cluster, blocki
     assert [each["status"] for each in handle.steps()] == ["completed"] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_renewals")
 def test_a_lock_around_steps_gets_a_warning_and_adds_no_step(quorate_cluster, blocking):
     @task("export", max_attempts=1)

@@ -46,6 +46,7 @@ def test_members_of_options_may_be_none():
     assert (body["backoff"], body["notify"]) == ({}, {"type": "b"})
 
 
+@pytest.mark.slow
 def test_handlers_and_children_run(quorate_cluster):
     @batch_task("batch", size=1, **OF_TYPE)
     def batch(numbers: list[int]) -> list[int]:

@@ -69,6 +69,7 @@ def test_submissions_and_signals_keep_their_types():
     assert repr(copied(Signal[date]("due"))) == "Signal[datetime.date]('due')"
 
 
+@pytest.mark.slow
 async def test_a_used_client_and_its_handle_are_pickled(quorate_cluster):
     quorate_cluster.serve(square)
     async with Client(quorate_cluster.url) as client:

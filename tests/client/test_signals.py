@@ -34,6 +34,7 @@ async def collect(context: Context, count: int) -> bool:
     return (received, await context.signal(stop)) == ([GIVEN] * count, None)
 
 
+@pytest.mark.slow
 async def test_each_kind_of_sender_reaches_the_handler(quorate_cluster):
     quorate_cluster.serve(collect)
     blocking = collect.submit(5)

@@ -32,6 +32,7 @@ VALUES = st.recursive(
 def remind(day: date) -> None: ...
 
 
+@pytest.mark.slow
 @given(VALUES)
 @example({"$bytes": "YQ=="})
 @example({"$bytes": b"a"})

@@ -26,6 +26,7 @@ async def client(url, http):  # noqa: ARG001 - It waits until the node is ready.
         yield client
 
 
+@pytest.mark.slow
 async def test_steps_of_several_pages_come_in_the_order_of_adding(client, http, queue):
     run = await Run(http, queue).start()
     saved = [{"name": f"a#{n}", "result": n} for n in range(1_000)]

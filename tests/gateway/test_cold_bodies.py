@@ -238,6 +238,7 @@ async def test_a_bulk_action_searches_files(node, queue):
     assert [task["id"] for task in await node.listed()] == ids[::-2]
 
 
+@pytest.mark.slow
 async def test_leases_are_pushed_in_order_and_once_although_they_take_several_reads(node):
     values = [large(str(number), size) for number, size in enumerate((600_000, 1) * 4)]
     await node.submit(*values)
@@ -254,6 +255,7 @@ async def test_leases_are_pushed_in_order_and_once_although_they_take_several_re
     assert [lease["data"] for lease in pushed] == [*values, "last"]
 
 
+@pytest.mark.slow
 async def test_leases_that_one_entry_grants_to_a_connected_worker_all_arrive(node, replica, queue):
     await node.submit("first")
     async with node.pushing(slots=5) as receiver:
@@ -311,6 +313,7 @@ async def test_a_lost_body_is_no_error_if_its_task_is_deleted_during_the_load(no
     assert (await reading)["code"] == "task_unknown"
 
 
+@pytest.mark.slow
 async def test_a_lost_body_hides_no_other_task_and_holds_up_no_action(node):
     await node.submit(large("needle"))
     lost = await node.submit_and_lose()

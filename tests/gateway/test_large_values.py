@@ -115,6 +115,7 @@ async def test_a_refused_request_leaves_no_upload(http, replica, monkeypatch, en
     await nothing_is_left(replica)
 
 
+@pytest.mark.slow
 async def test_the_client_uploads_the_large_tasks_of_a_batch(url, replica):
     batch = [Submission("t", each, id=new_id()) for each in (1, LARGE)]
     async with Client(url) as client:
@@ -174,6 +175,7 @@ async def test_a_request_that_breaks_off_frees_its_place_and_its_upload(replica,
     assert (meanwhile, afterwards) == (429, 201)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [42, "x" * 300_000], ids=["tiny", "the size of two chunks"])
 async def test_values_that_are_not_large_take_no_place(http, data):
     _, task = await post(http, "/tasks", {"type": "t", "data": data})
@@ -184,6 +186,7 @@ async def test_values_that_are_not_large_take_no_place(http, data):
     assert values.count(data) == len(values)
 
 
+@pytest.mark.slow
 async def test_only_the_content_of_a_large_value_needs_a_place(replica, http, monkeypatch):
     _, small = await post(http, "/tasks", {"type": "t", "data": 42})
     _, large = await post(http, "/tasks", {"type": "t", "data": LARGE})

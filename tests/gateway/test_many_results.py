@@ -23,6 +23,7 @@ def ended(quorate_cluster):
     return lambda *counts: [each.ended(60)["id"] for each in letters.submit_each(counts)]
 
 
+@pytest.mark.slow
 def test_only_completed_tasks_have_results(ended):
     two, failed, nothing = ended(2, -1, 0)
     waiting, unknown = letters.using(delay=600).submit(1).id, new_id()
@@ -34,6 +35,7 @@ def test_only_completed_tasks_have_results(ended):
     }
 
 
+@pytest.mark.slow
 def test_what_does_not_fit_is_named(ended):
     large, first, second, third = ids = ended(2_000_000, 600_000, 600_000, 1)
 
@@ -43,6 +45,7 @@ def test_what_does_not_fit_is_named(ended):
     assert found["left_out"] == [large, third]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("ended")
 def test_a_map_gets_the_results_that_do_not_fit():
     counts = [2_000_000, *[100_000] * 25]

@@ -259,6 +259,7 @@ async def test_nobody_listening_is_said_in_time(free_port: int) -> None:
         await Connection.open(f"http://127.0.0.1:{free_port}")
 
 
+@pytest.mark.slow
 async def test_a_batch_may_be_larger_than_any_one_task(connection: Connection, queue: str) -> None:
     tasks = [{"type": "t", "data": "x" * 500_000, "queue": queue} for _ in range(10)]
 

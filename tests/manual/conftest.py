@@ -11,6 +11,7 @@ import quorate
 from quorate import Handler, task
 from quorate.conversion.hints import syntax_of
 from tests.manual.pages import code
+from tests.worker.cheap_workers import cheap_workers  # noqa: F401 - pytest finds it here.
 
 
 @pytest.fixture

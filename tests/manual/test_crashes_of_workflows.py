@@ -10,7 +10,7 @@ from tests.manual import printed_workflows
 from tests.manual.pages import block
 from tests.manual.printed_workflows import definitions
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.long
 printed, services = printed_workflows.printed, printed_workflows.services
 crashes = pytest.mark.quorate_crashes
 all_faults = pytest.mark.quorate_crashes(cancels=True, lost_answers=True)
@@ -81,7 +81,6 @@ def test_the_timeout_of_a_charge_goes_to_the_library_that_can_stop_it(page, serv
     assert services.bank.timeouts == {30}
 
 
-@pytest.mark.slow
 @all_faults
 def test_the_saga_does_everything_or_nothing(quorate_cluster, page, services, finish):
     handle, bank, stock = finish(page.fulfil, 7), services.bank, services.stock

@@ -1,5 +1,7 @@
 """A task's events say when they happened and who caused them."""
 
+import pytest
+
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.cluster.state_machine.commands import RaiseVersion, SetCalendar, Signed
 from quorate.cluster.state_machine.event_dates import LEADS_MAX
@@ -36,6 +38,7 @@ def test_events_from_before_version_5_have_dates_only_until_the_leader_changes()
     assert (before, timeline(driver).dates_ms) == ((1_000_000, 1_000_500), (1_000_000, None))
 
 
+@pytest.mark.slow
 def test_only_the_newest_outages_are_remembered(driver):
 
     for n in range(2, LEADS_MAX + 9):

@@ -110,6 +110,7 @@ def test_an_event_tells_the_beginning_of_a_long_error(driver):
     assert driver.task("a").error == "x" * 10_000
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 6), max_size=12), st.integers(0, 12), st.integers(0, 6))
 def test_paging_shows_each_event_once(counts, index, offset):
     kept = Ring()

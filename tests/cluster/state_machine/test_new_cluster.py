@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.new_cluster import LEAP, leap
 from quorate.cluster.state_machine.read_only.event_queries import (
@@ -80,6 +82,7 @@ def test_a_task_that_ran_returns_to_the_queue_once_its_worker_is_lost() -> None:
     assert driver.status("a") == "pending"
 
 
+@pytest.mark.slow
 def test_an_old_token_ends_no_task_that_was_leased_anew() -> None:
     driver = Driver()
     driver.worker()

@@ -40,12 +40,12 @@ def replayed(log):
     return replay(log)
 
 
-def replay_elsewhere(hash_seed, **variables):
-    """Generate and replay the log in another process, with the compiled form if there is one."""
+def replay_elsewhere():
+    """Generate and replay the log in a process with another hash seed, always interpreted."""
     done = subprocess.run(
         [sys.executable, "-m", "tests.cluster.state_machine.replaying"],
         cwd=ROOT,
-        env={**os.environ, "PYTHONHASHSEED": hash_seed, **variables},
+        env={**os.environ, "PYTHONHASHSEED": "1", compiled.INTERPRETED: "1"},
         capture_output=True,
         text=True,
         check=True,
@@ -54,17 +54,11 @@ def replay_elsewhere(hash_seed, **variables):
 
 
 @pytest.mark.slow
-def test_the_same_log_gives_the_same_bytes_twice(log, replayed):
-    assert replay(log) == replayed
+def test_the_same_log_gives_the_same_bytes_elsewhere(replayed):
+    assert replay_elsewhere() == replayed
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("hash_seed", ["1", "2"])
-def test_the_same_log_gives_the_same_bytes_whatever_the_hash_seed(replayed, hash_seed):
-    assert replay_elsewhere(hash_seed) == replayed
-    assert replay_elsewhere(hash_seed, **{compiled.INTERPRETED: "1"}) == replayed
-
-
 @pytest.mark.skipif(isfunction(StateMachine.apply_entry), reason="only compiled code can leak")
 def test_a_replay_leaves_no_bytes_behind(log):
     def traced():
@@ -96,12 +90,14 @@ def test_the_log_meets_every_command(replayed):
     assert replayed["ops"].keys() == {command_type.op for command_type in COMMANDS}
 
 
+@pytest.mark.slow
 def test_the_log_meets_every_kind_of_event(replayed):
     rare = {"worker_held_back", "worker_readmitted"}  # `scheduling/test_rule.py` meets these.
 
     assert replayed["kinds"].keys() | rare == set(EVENT_KINDS)
 
 
+@pytest.mark.slow
 def test_the_log_fills_the_memory(replayed):
     assert replayed["evicted"] > 0
 

@@ -167,6 +167,7 @@ def test_a_full_timeline_ends_with_the_newest():
     assert event_history.dropped(timeline) == 37
 
 
+@pytest.mark.slow
 @given(st.integers(0, 200))
 def test_a_timeline_that_was_dumped_shares_its_words(count):
     timeline = packed(map(released, range(1, count + 1)))

@@ -25,6 +25,7 @@ def test_the_date_is_found_beside_a_key(tmp_path, year):
     assert chain_expiry_ms(tmp_path / "a.pem") == expiry_ms
 
 
+@pytest.mark.slow
 def test_a_chain_ends_with_its_first_certificate_and_authorities_with_their_last(tmp_path):
     (late, late_ms), (early, early_ms) = issued(2040), issued(2030, trustme.KeyType.RSA)
     path = tmp_path / "a.pem"

@@ -31,6 +31,7 @@ def raising(_state, command):
     raise KeyError(command.queue)
 
 
+@pytest.mark.slow
 async def test_a_node_that_halts_ends_all_waits_and_answers_nothing_from_its_state(guarded, web):
     token = guarded.issue("all", ["submit", "work", "read", "operate", "admin"])
     team = guarded.issue("team", ["read"], ["shop"])

@@ -57,6 +57,7 @@ async def proxy(hidden):
         yield f"{HOST}:{server.sockets[0].getsockname()[1]}"
 
 
+@pytest.mark.slow
 async def test_a_proxy_is_used_only_if_the_entry_names_it(node, hidden, proxy, monkeypatch, caplog):
     monkeypatch.setenv("HTTPS_PROXY", f"http://node:sesame@{proxy}")
     statuses = []
@@ -72,6 +73,7 @@ async def test_a_proxy_is_used_only_if_the_entry_names_it(node, hidden, proxy, m
     assert "sesam" not in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named", ["url", "inner"])
 async def test_nodes_use_the_internal_address_and_people_the_public_one(node, hidden, named):
     base = getattr(hidden, named)

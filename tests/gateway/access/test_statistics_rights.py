@@ -8,6 +8,7 @@ from quorate.client.errors import RequestRefused
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
+@pytest.mark.slow
 async def test_a_token_gets_only_its_queues_also_from_a_reused_answer(guarded):
     async with (
         Client(guarded.url, token=guarded.issue("all", ["submit", "work", "read"])) as owner,

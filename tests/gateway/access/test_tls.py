@@ -76,6 +76,7 @@ async def secured(replica: Replica, tmp_path: Path) -> AsyncIterator[Secured]:
     await runner.cleanup()
 
 
+@pytest.mark.slow
 async def test_a_client_trusts_the_authority_that_it_is_given(secured: Secured) -> None:
     async with Client(secured.url, ca_file=secured.files.ca) as client:
         handle = await client.submit("a", 1)

@@ -98,6 +98,7 @@ async def test_a_poll_that_lost_its_quorum_takes_no_task_afterwards(cluster):  #
     assert (status, repeated) == (504, 503)
 
 
+@pytest.mark.slow
 async def test_a_task_returns_if_its_poll_was_closed_after_the_error(cluster):  # noqa: F811
     disk = SlowDisk()
     node = await one_node(cluster, disk)
@@ -135,7 +136,7 @@ async def test_a_poll_that_gets_the_leases_of_a_failed_one_ends_its_offer(cluste
     assert node.machine.answer(GetTask(second.id)).status == "pending"
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_an_offer_is_withdrawn_once_there_is_a_quorum_again(cluster):  # noqa: F811
     nodes = await cluster(3)
     node = nodes.follower()
@@ -163,7 +164,7 @@ async def test_an_offer_is_withdrawn_once_there_is_a_quorum_again(cluster):  # n
     assert answer.status == 504  # The old connection no longer gets tasks.
 
 
-@pytest.mark.integration
+@pytest.mark.long
 async def test_a_refused_registration_changes_no_options(cluster):  # noqa: F811
     node = await one_node(cluster, lease_seconds=0.2)
     worker_id = await registered(node)

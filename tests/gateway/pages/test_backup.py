@@ -56,6 +56,7 @@ async def test_the_client_saves_what_was_acknowledged(url: str, tmp_path: Path) 
     assert read_backup(tmp_path / "backup").machine.answer(GetTask(handle.id)) is not None
 
 
+@pytest.mark.slow
 async def test_a_backup_has_the_owners(url: str, tmp_path: Path) -> None:
     async with Client(url) as client:
         await client.call("set_limit", {"name": "crm", "concurrency": 1, "owners": ["shop"]})
@@ -64,6 +65,7 @@ async def test_a_backup_has_the_owners(url: str, tmp_path: Path) -> None:
     assert read_backup(tmp_path / "backup").machine.answer(GetLimit("crm")).owners == ("shop",)
 
 
+@pytest.mark.slow
 async def test_a_backup_has_the_output_of_tasks(url: str, queue: str, tmp_path: Path) -> None:
     async with Client(url) as client:
         handle = await client.submit("t", queue=queue)
@@ -87,6 +89,7 @@ async def test_a_query_is_refused(http: aiohttp.ClientSession) -> None:
         assert answer.status == 422
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "body", "reason"),
     [(200, b"QSN1", "the file ends early"), (500, b'{"detail": "no space"}', "no space")],
@@ -125,6 +128,7 @@ async def test_a_server_that_has_no_backups_says_so(tmp_path: Path) -> None:
         await runner.cleanup()
 
 
+@pytest.mark.slow
 async def test_a_named_pipe_gets_the_backup_and_stays_a_pipe(url: str, tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
@@ -139,6 +143,7 @@ async def test_a_named_pipe_gets_the_backup_and_stays_a_pipe(url: str, tmp_path:
     assert len((await reading)[0]) == size
 
 
+@pytest.mark.slow
 async def test_a_symbolic_link_is_followed(url: str, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("elsewhere")
 
@@ -161,6 +166,7 @@ async def test_a_stream_gets_no_second_backup_after_part_of_one(url: str) -> Non
     assert stream.getvalue() == b"QSN1"
 
 
+@pytest.mark.slow
 async def test_a_stream_that_got_nothing_gets_the_backup_of_the_next_node(url: str) -> None:
     async def page(_request):
         return web.Response(text="<html>")
@@ -209,6 +215,7 @@ async def test_a_node_that_freezes_while_it_sends_is_given_up(url, tmp_path) -> 
     assert (tmp_path / "backup").stat().st_size == size > 4
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("impatient")
 async def test_a_node_that_responds_may_take_long_to_write_its_backup(http, tmp_path) -> None:
     async with http.get("/cluster/backup") as answer:

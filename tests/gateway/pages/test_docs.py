@@ -47,6 +47,7 @@ def described() -> dict[tuple[str, str], Any]:
     }
 
 
+@pytest.mark.slow
 def test_every_route_is_described_and_nothing_else() -> None:
     assert described().keys() == served()
 
@@ -58,6 +59,7 @@ def test_operations_have_names_of_their_own() -> None:
     assert {route.name for route in ROUTES} < set(names)
 
 
+@pytest.mark.slow
 def test_every_object_is_a_valid_schema_under_a_name_of_its_own() -> None:
     schemas = docs.document()["components"]["schemas"]
     shapes = [route.body.shape for route in ROUTES if route.body]
@@ -191,6 +193,7 @@ class Page(HTMLParser):
         self.links |= {str(named[name]) for name in ("href", "src") if name in named}
 
 
+@pytest.mark.slow
 def test_the_page_has_an_anchor_for_every_problem_and_every_call() -> None:
     page = Page(docs.page())
 
@@ -199,6 +202,7 @@ def test_the_page_has_an_anchor_for_every_problem_and_every_call() -> None:
     assert len(page.ids) == len(set(page.ids))
 
 
+@pytest.mark.slow
 def test_the_page_loads_nothing_and_its_links_lead_somewhere() -> None:
     page = Page(docs.page())
 

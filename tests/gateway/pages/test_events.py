@@ -246,6 +246,7 @@ async def test_what_is_left_out_moves_the_position_on_all_the_same(
     assert (block.event, block.data) == ("", "")
 
 
+@pytest.mark.slow
 async def test_a_reader_that_leaves_out_all_that_happens_hears_that_the_node_lives(
     http: aiohttp.ClientSession, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -64,6 +64,7 @@ async def done(http: aiohttp.ClientSession, queue: str) -> None:
         assert answer.status == 200
 
 
+@pytest.mark.slow
 async def test_the_numbers_are_those_of_what_happened(
     http: aiohttp.ClientSession, queue: str
 ) -> None:
@@ -184,6 +185,7 @@ async def test_answers_are_counted_by_route_and_status(
     assert grew("problems_total", code="not_found") == 2
 
 
+@pytest.mark.slow
 async def test_prometheus_finds_no_fault_with_the_metrics(
     http: aiohttp.ClientSession, queue: str
 ) -> None:

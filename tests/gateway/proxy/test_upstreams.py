@@ -49,6 +49,7 @@ async def test_what_is_being_asked_of_a_node_that_is_gone_ends() -> None:
         await ask()
 
 
+@pytest.mark.slow
 async def test_a_node_that_cannot_even_be_asked_leaves_the_others_watched(
     free_port: int, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -59,6 +59,7 @@ async def test_a_snooze_pauses_the_limit_of_its_tenant_until_it_is_resumed(clien
     assert (await client.resume_limit(queue, tenant="acme"))["pauses"] == 0
 
 
+@pytest.mark.slow
 async def test_a_backup_and_the_metrics_have_the_pause(client, http, queue, tmp_path):
     await client.set_limit(queue, concurrency=5)
     lease = await leased(client, queue, limits={queue: 1})

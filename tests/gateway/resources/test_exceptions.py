@@ -142,6 +142,7 @@ async def test_an_error_of_any_shape_is_stored_as_text(http, queue, error, store
     assert (task["status"], task["error"], task["exceptions"]) == ("failed", stored, [])
 
 
+@pytest.mark.slow
 async def test_large_diagnostics_keep_their_beginning_and_their_end(http, queue):
     text = f"first {'é' * 300_000} last"
     attributes = {"body": text, **{f"name-{number}": number for number in range(200)}}

@@ -140,6 +140,7 @@ async def test_queues_with_many_tenants_are_listed_in_few_steps(url) -> None:
     assert steps.most_in_one_turn < 10_000
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("http", "no_time")
 @pytest.mark.parametrize(
     ("name", "more"), [("tasks", {}), ("error_groups", {}), ("delete_tasks", {"dry_run": True})]

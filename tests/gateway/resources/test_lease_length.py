@@ -80,6 +80,7 @@ async def test_a_session_outlasts_a_poll_that_is_longer_than_a_lease(
     assert (polled, again) == ((200, {"tasks": []}),) * 2
 
 
+@pytest.mark.slow
 async def test_a_task_given_late_in_a_poll_is_the_workers_for_a_whole_lease(
     http: aiohttp.ClientSession, replica: Replica
 ) -> None:

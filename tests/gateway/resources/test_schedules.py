@@ -119,6 +119,7 @@ async def test_equal_data_in_another_encoding_are_the_same(
     assert schedule["change"] == "none"
 
 
+@pytest.mark.slow
 async def test_a_schedule_runs(http: aiohttp.ClientSession, name: str) -> None:
     await put(http, name, every=1, task={**REPORT, "queue": name}, overlap="allow")
 

@@ -23,6 +23,7 @@ async def run(http, queue):
     return await Run(http, queue, replay=2).start(timeout=600)
 
 
+@pytest.mark.slow
 async def test_the_next_lease_has_all_that_a_replay_needs(run):
     marks = {"inputs": "digest", "compensates": "exception"}
     await run.add(RAISED | marks, replay=2, warnings=["careful"])

@@ -50,6 +50,7 @@ async def test_steps_of_each_kind_are_shown_as_they_were_added(run):
     assert (task["id"], task["parent"]) == (child["task_id"], run.id)
 
 
+@pytest.mark.slow
 async def test_a_workflow_is_shown_as_the_openapi_document_says(http, queue):
     run = await Run(http, queue).start(notify={"type": "hook"})
     await run.add(SAVED, FAILED, NAP, run.child())

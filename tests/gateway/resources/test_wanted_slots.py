@@ -13,6 +13,7 @@ async def wanted(client, queue="default"):
     return (await client.queue(queue))["wanted_slots"]
 
 
+@pytest.mark.slow
 async def test_a_monitor_gets_the_same_number_everywhere(tmp_path, command_line):
     tokens = write_tokens(tmp_path / "tokens")
     headers = {"Authorization": f"Bearer {tokens['monitor']}"}

@@ -109,6 +109,7 @@ async def test_a_content_type_is_read_as_the_rfc_writes_it(
         assert answer.status == 201
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("healthy")
 @pytest.mark.parametrize("path", ["/tasks", "/tasks/batch"])
 async def test_a_body_without_an_end_is_cut_off(http, monkeypatch, path) -> None:

@@ -85,6 +85,7 @@ async def first_scrape_with(http: aiohttp.ClientSession, name: str) -> dict[str,
     return scrape
 
 
+@pytest.mark.slow
 async def test_a_node_is_ready_once_it_holds_what_was_committed_without_it(
     cluster: Cluster,
 ) -> None:
@@ -180,6 +181,7 @@ async def test_all_nodes_are_ready_after_they_were_restarted_at_once(cluster: Cl
     assert all(replica.status().applied_index >= index for replica in cluster.replicas.values())
 
 
+@pytest.mark.slow
 async def test_counters_never_go_back_when_a_node_restarts(tmp_path: Path) -> None:
     alone = Cluster(1, tmp_path, {})
     replica = await alone.start("node1")
@@ -230,6 +232,7 @@ async def test_a_leader_whose_disk_is_stuck_is_not_ready(
     assert metrics["quorate_slow_disk_transfers_total"] == 0
 
 
+@pytest.mark.slow
 async def test_a_task_gets_its_types_options_on_a_node_that_has_just_restarted(cluster):
     for node_id in cluster.addresses:
         await cluster.start(node_id)

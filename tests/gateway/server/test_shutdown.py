@@ -43,6 +43,7 @@ def url_of(runner: web.AppRunner) -> str:
     return f"http://127.0.0.1:{runner.addresses[0][1]}"
 
 
+@pytest.mark.slow
 async def test_calls_in_flight_are_answered_and_the_peer_is_told_to_go_elsewhere(
     stopping: web.AppRunner, queue: str
 ) -> None:

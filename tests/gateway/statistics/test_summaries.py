@@ -54,6 +54,7 @@ async def test_a_steady_load_has_no_trend(driver):
     assert shown["totals"]["submitted"] == shown["previous"]["submitted"] == 60
 
 
+@pytest.mark.slow
 async def test_the_type_that_got_slower_is_found_days_later(driver):
     for version, resize_ms in (("v1", 100), ("v2", 400)):
         driver.worker(version, code_version=version)

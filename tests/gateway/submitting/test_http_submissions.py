@@ -66,6 +66,7 @@ async def assert_like_a_first_request(url, first, second):
     assert found == [expected] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "headers", [{}, {"Prefer": "return=minimal"}, {"Accept": "application/msgpack"}]
 )

@@ -157,6 +157,7 @@ async def use_deletions(client):
         await getattr(client, name)(handle.id)
 
 
+@pytest.mark.slow
 async def test_every_typed_method_answers_as_it_is_annotated(url):
     typed = {name for name, hint in RETURNED.items() if "protocol.types" in repr(hint)}
 

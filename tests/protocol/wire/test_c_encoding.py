@@ -124,7 +124,7 @@ def outcome(read, *arguments, **options):
         return False, str(error)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("written_in", Format)
 def test_a_body_gives_the_same_value_or_error(written_in):
     rng, accepted = random.Random(SEED), 0
@@ -138,7 +138,7 @@ def test_a_body_gives_the_same_value_or_error(written_in):
     assert BODIES / 4 < accepted < BODIES * 3 / 4
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("written_in", Format)
 def test_a_payload_is_stored_and_read_as_by_the_releases(written_in):
     rng = random.Random(SEED)
@@ -165,7 +165,7 @@ def submitted(read, body, **options):
     return task._replace(id="")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_submission_gives_the_same_payload_and_digests_or_error():
     rng = random.Random(SEED)
     others = (
@@ -183,7 +183,7 @@ def test_a_submission_gives_the_same_payload_and_digests_or_error():
         assert found == outcome(submitted, generally_decoded, body), body
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @given(value=st.floats(allow_nan=False, allow_infinity=False) | st.text())
 def test_any_float_or_text_is_stored_as_by_the_releases(value):
     body = decode(json.dumps({"data": value}).encode(), Format.JSON, stored="data")
@@ -197,7 +197,7 @@ def test_what_is_no_value_is_not_encoded(value):
         encode([1.0, value, 2.0], Format.JSON)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_batch_gives_the_same_value_or_error_item_by_item(monkeypatch):
     monkeypatch.setattr(pieces, "WHOLE_BYTES_MAX", 0)
     rng = random.Random(SEED)
@@ -242,6 +242,7 @@ def test_no_python_code_runs_for_each_value_of_usual_data(levels, sent_in, read_
     assert steps.total < 500
 
 
+@pytest.mark.slow
 def test_no_python_code_runs_for_each_value_of_a_large_batch():
     body = json.dumps({"tasks": [{"data": nested_data(0)}] * 25}).encode()
     assert pieces.separators(body) > c_encoding.VALUES_MAX

@@ -49,6 +49,7 @@ def converted(content, written_in):
         return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("copier", [JsonCopier, MsgpackToJson])
 async def test_valid_and_damaged_values_give_what_the_decoder_gives(copier):
     for rng in map(random.Random, range(SEEDS)):

@@ -51,6 +51,7 @@ def test_a_value_reads_back_as_it_was_written(written_in: Format, value: object)
     assert is_same(decode_stored(written, written_in), value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written_in", list(Format))
 @given(body=st.binary(max_size=200))
 def test_no_bytes_do_more_than_be_refused(written_in: Format, body: bytes) -> None:
@@ -205,6 +206,7 @@ async def test_the_loop_runs_only_while_long_payloads_are_converted_to_another_f
     await busy
 
 
+@pytest.mark.slow
 @given(value=values, spaces=st.sampled_from([None, 1, "\t"]), is_ascii=st.booleans())
 def test_the_size_of_json_is_never_overestimated(
     value: object, spaces: str | int | None, *, is_ascii: bool

@@ -77,6 +77,7 @@ def test_a_call_whose_body_is_not_read_has_its_number(called: CallFrame) -> None
     assert frames.call_number(packed(called)) == called.number
 
 
+@pytest.mark.slow
 def test_to_know_a_calls_number_nothing_of_it_is_built() -> None:
     """The name field holds a million empty arrays. Decoding them would block the event loop."""
     frame = msgpack.packb(["call", 1, [[]] * 1_000_000, {}])
@@ -127,6 +128,7 @@ READERS: list[Callable[[bytes], object]] = [
 ]
 
 
+@pytest.mark.slow
 @given(some.binary(max_size=64) | values.map(msgpack.packb))
 def test_no_bytes_make_more_of_a_reader_than_a_complaint(content: bytes) -> None:
     for complaint in (complaint_of(read, content) for read in READERS):

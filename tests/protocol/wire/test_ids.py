@@ -44,6 +44,7 @@ print(new_id())
 """
 
 
+@pytest.mark.slow
 def test_a_forked_process_makes_other_ids_than_its_parent_in_the_same_millisecond() -> None:
     of_child, of_parent = subprocess.check_output([sys.executable, "-c", FORKING]).split()
 

@@ -25,6 +25,7 @@ def low_limit_in_c(monkeypatch):
     monkeypatch.setattr(c_encoding, "VALUES_MAX", pieces.WHOLE_VALUES_MAX)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("written_in", Format)
 @pytest.mark.parametrize("kind", MANY)
 def test_no_step_decodes_many_values(kind, written_in):

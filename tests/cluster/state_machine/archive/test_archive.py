@@ -108,6 +108,7 @@ def test_a_row_has_every_field_that_an_ended_task_can_have(driver):
         assert getattr(one, field.name) == getattr(other, field.name), field.name
 
 
+@pytest.mark.slow
 def test_new_ids_and_keys_need_no_lookup_whatever_the_clock_of_an_earlier_client(driver):
     driver.do(SetArchive(TINY._replace(page_postings=8)))
     ahead = uuid7(driver.wall_ms + 3_600_000, 0)

@@ -268,6 +268,7 @@ def test_a_section_of_a_snapshot_counts_the_specs_of_its_tasks(rules, monkeypatc
     assert max(len(frame) for frame in frames if b"tasks" in frame[:12]) < 35_000
 
 
+@pytest.mark.slow
 def test_a_snapshot_has_each_spec_once():
     snapshot = b"".join(codec.dump_state_machine(with_tenants(NEWEST_VERSION).machine))
 

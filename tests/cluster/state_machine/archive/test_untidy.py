@@ -113,6 +113,7 @@ SEARCHES = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 @SEARCHES
 def test_lists_and_groups_agree_with_a_plain_scan_whoever_has_asked_before(untidy, wanted, matches):
     driver, tasks = untidy
@@ -187,6 +188,7 @@ def test_a_period_leaves_out_cached_blocks(untidy):
     )
 
 
+@pytest.mark.slow
 def test_a_tiny_cache_gives_the_same_answers_and_keeps_only_the_last_filter(untidy, monkeypatch):
     driver, tasks = untidy
     monkeypatch.setattr(search_cache, "bytes_max", lambda _quota: 20_000)
@@ -203,6 +205,7 @@ def test_a_cursor_goes_on_at_a_node_that_has_not_searched_yet(untidy):
     assert driver.machine.answer(GetSearched(602)) == 39
 
 
+@pytest.mark.slow
 async def test_five_people_at_once_get_their_answers_from_files(untidy, monkeypatch):
     driver, tasks = untidy
     files = driver.machine.state.bodies
@@ -224,6 +227,7 @@ async def test_five_people_at_once_get_their_answers_from_files(untidy, monkeypa
     assert list(map(counts, pages[1::2])) == [plain_counts(tasks)] * 5
 
 
+@pytest.mark.slow
 def test_tasks_that_are_archived_between_two_steps_count_once():
     driver, tasks = history(300)
     first = driver.machine.answer(ListCauses())

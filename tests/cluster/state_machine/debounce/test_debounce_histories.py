@@ -135,7 +135,7 @@ def run_many():
         History(seed).run()
 
 
-@pytest.mark.search
+@pytest.mark.long
 @pytest.mark.parametrize(
     "bug", [name for name, bug in bugs().items() if bug.profile == "debounced"]
 )

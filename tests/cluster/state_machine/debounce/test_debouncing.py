@@ -231,6 +231,7 @@ def test_an_idempotency_key_is_found_although_a_hidden_task_has_reused_the_id(dr
     assert driver.do(Submit(news, visible=("default",))).tasks == (("a", None, True),) * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

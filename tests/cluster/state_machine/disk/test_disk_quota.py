@@ -118,6 +118,7 @@ def test_submissions_do_not_outrun_the_eviction(driver):
     assert second.refusal is Refusal.CLUSTER_FULL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rules", "dead"), [(10, ["y", "x"]), (11, [])])
 def test_the_queue_that_uses_most_loses_first_and_dead_letters_last_or_never(rules, dead):
     driver = DiskDriver(rules)

@@ -15,12 +15,13 @@ from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.flow_control.test_random_histories import STEPS, History
 from tests.cluster.state_machine.invariants import waiting_tasks
+from tests.seeds import SEED
 
 HOSTS = tuple(f"host{number}" for number in range(10))
 SEEDS = [
     pytest.param(range(1), id="some"),
-    pytest.param(range(1, 3), id="more", marks=pytest.mark.integration),
-    pytest.param(range(3, 100), id="all", marks=pytest.mark.search),
+    pytest.param(range(1, 3), id="more", marks=pytest.mark.long),
+    pytest.param(range(SEED, SEED + 100), id="new", marks=pytest.mark.search),
 ]
 
 

@@ -9,9 +9,16 @@ from quorate.cluster.state_machine.records.settings import Rate
 from quorate.cluster.state_machine.scheduling import scheduler
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
-from tests.cluster.state_machine.flow_control.test_bundles import SEEDS, CrowdedHistory
+from tests.cluster.state_machine.flow_control.test_bundles import CrowdedHistory
 from tests.cluster.state_machine.flow_control.test_random_histories import QUEUES, STEPS
 from tests.cluster.state_machine.invariants import flow_control
+from tests.seeds import SEED
+
+SEEDS = [
+    pytest.param(range(1), id="some"),
+    pytest.param(range(1, 3), id="more", marks=pytest.mark.long),
+    pytest.param(range(SEED, SEED + 100), id="new", marks=pytest.mark.search),
+]
 
 API = (("api", 1),)
 DEMANDS = (API, API, API, API, (), (("api", 2),), (("db", 1),), (*API, ("db", 1)))

@@ -332,6 +332,7 @@ def test_units_are_saved_for_a_task_that_is_not_the_first_of_its_bundle(driver, 
     assert driver.running() == ["running"]
 
 
+@pytest.mark.slow
 def test_a_saver_is_found_behind_many_tasks_that_wait_for_something_else(driver, monkeypatch):
     monkeypatch.setattr(lines, "LINE_MIN", 1)
     driver.limit("api", concurrency=1)

@@ -35,6 +35,7 @@ def test_tasks_without_a_tenant_are_one_of_them(driver):
     assert [task[0] == "a" for task in order[1:6]] == [True, False, True, False, True]
 
 
+@pytest.mark.slow
 def test_who_submits_one_at_a_time_gains_nothing(driver):
     driver.submit(*numbered("flood", 20), tenant="flood")
     driver.worker()

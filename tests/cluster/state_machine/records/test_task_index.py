@@ -85,6 +85,7 @@ def test_a_list_finds_what_is_there_newest_first(tasks, moves, gone, number, wan
     assert bounds == sorted(bounds, reverse=True)
 
 
+@pytest.mark.slow
 def test_a_page_without_what_is_looked_for_is_one_look():
     listing = filled(*(a_task(number) for number in range(3 * NUMBERS)))
     rare = a_task(3 * NUMBERS, TaskStatus.FAILED, "rare", "rare")

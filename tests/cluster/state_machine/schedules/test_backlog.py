@@ -150,6 +150,7 @@ def test_each_period_still_replaces_the_one_before_if_the_schedule_says_so():
     assert [task.status for task in planner.tasks()] == ["cancelled", "cancelled", "processing"]
 
 
+@pytest.mark.slow
 def test_a_hundred_runs_wait_and_later_ones_are_skipped():
     planner = without_a_worker(103)
 

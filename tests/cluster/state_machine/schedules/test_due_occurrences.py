@@ -429,6 +429,7 @@ def test_a_thousand_moments_of_the_same_second_take_a_few_entries(planner):
     assert planner.machine.next_deadline().wall_ms == START_MS + 2 * MINUTE_MS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "runs"), [(12, 1), (11, 0)])
 def test_one_run_is_submitted_although_dead_letters_fill_the_cluster(version, runs):
     planner = Planner(version)

@@ -114,7 +114,7 @@ def compare_all(seeds, kind=None):
     "seeds",
     [
         pytest.param(range(54, 58), id="some"),
-        pytest.param(range(54), id="more", marks=pytest.mark.integration),
+        pytest.param(range(54), id="more", marks=pytest.mark.long),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
@@ -127,7 +127,7 @@ def test_the_indexes_agree_with_the_rule(seeds):
     "seeds",
     [
         pytest.param([*range(4), TENANT_AWAITS_REPORTS], id="some", marks=pytest.mark.slow),
-        pytest.param(range(4, 12), id="more", marks=pytest.mark.integration),
+        pytest.param(range(4, 12), id="more", marks=pytest.mark.long),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
@@ -140,7 +140,7 @@ def test_batches_agree_with_the_rule(seeds):
     "seeds",
     [
         pytest.param(range(2), id="some", marks=pytest.mark.slow),
-        pytest.param(range(2, 12), id="more", marks=pytest.mark.integration),
+        pytest.param(range(2, 12), id="more", marks=pytest.mark.long),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
@@ -153,7 +153,7 @@ def test_urgent_workflows_agree_with_the_rule(seeds):
     "seeds",
     [
         pytest.param(range(1, 2), id="some", marks=pytest.mark.slow),
-        pytest.param(range(2, 12), id="more", marks=pytest.mark.integration),
+        pytest.param(range(2, 12), id="more", marks=pytest.mark.long),
         pytest.param(range(SEED, SEED + WORKLOADS), id="new", marks=pytest.mark.search),
     ],
 )
@@ -172,7 +172,7 @@ def test_workers_that_are_held_back_agree_with_the_rule(seeds, monkeypatch):
     assert "held back" in set.union(*seen)
 
 
-@pytest.mark.search
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "wrong"),
     [
@@ -203,6 +203,7 @@ def test_the_rule_holds_among_the_commands_of_all_features(log, monkeypatch):
     assert judge.seen["lease"] > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_the_rule_holds_from_the_upgrade_on(seed, monkeypatch):
     work, judge = CrowdedWork(seed, version=4), Judge(monkeypatch)

@@ -54,6 +54,7 @@ def test_an_overdue_worker_gets_no_more_tasks(driver):
     assert (driver.session().status, driver.held()) == ("active", ["a"])
 
 
+@pytest.mark.slow
 def test_new_tasks_do_not_keep_a_dead_worker(driver):
     driver.worker(slots=1_000)
     lost_ms = None
@@ -148,6 +149,7 @@ def test_repeated_progress_keeps_a_session(driver):
     assert driver.session().status == "active"
 
 
+@pytest.mark.slow
 def test_a_result_does_not_bring_a_lost_worker_back(driver):
     driver.worker(slots=1_000)
     driver.submit(*(str(n) for n in range(1_000)))

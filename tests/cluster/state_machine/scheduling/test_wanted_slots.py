@@ -145,6 +145,7 @@ def test_a_queue_gets_its_turn_at_a_limit_that_another_keeps_full(driver, settin
     assert driver.running() == ["a"]
 
 
+@pytest.mark.slow
 def test_blocked_tenants_do_not_hide_other_tasks(driver, monkeypatch):
     monkeypatch.setattr(wanted_slots, "VISITS_MAX", 10)
     driver.queue(tenant_rate=HOURLY._replace(burst=2))

@@ -127,6 +127,7 @@ def test_the_count_agrees_with_the_rule(seeds, monkeypatch):
     assert set(seen) >= {"blocked", "all start", "some start", "by order: same"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_count_that_is_cut_short_is_lower_but_not_zero(seed, monkeypatch):
     for looks, machine in enumerate(machines(seed)):
@@ -178,7 +179,7 @@ BUGS = {
 }
 
 
-@pytest.mark.search
+@pytest.mark.long
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug, monkeypatch):
     monkeypatch.setattr(*BUGS[bug])

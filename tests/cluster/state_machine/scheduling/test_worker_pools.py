@@ -13,11 +13,12 @@ from quorate.cluster.state_machine.tasks.commands import Submit
 from tests.cluster.state_machine.copying import copy_of
 from tests.cluster.state_machine.flow_control.conftest import FlowDriver
 from tests.cluster.state_machine.invariants import waiting_tasks
+from tests.seeds import SEED
 
 QUEUES = ("default", "other")
 SEEDS = [
     pytest.param(range(2), id="some"),
-    pytest.param(range(2, 100), id="all", marks=pytest.mark.search),
+    pytest.param(range(SEED, SEED + 100), id="new", marks=pytest.mark.search),
 ]
 
 

@@ -80,6 +80,7 @@ def test_a_limited_reader_gets_neither_other_queues_nor_the_unnamed_rest(countin
     assert QUERIES[GetStatistics].scope(GetStatistics("types", 0, "q")) == (UsesQueue("q"),)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rules", "has_place"), [(8, False), (NEWEST_VERSION, True)])
 def test_a_type_that_no_longer_runs_gives_its_series_to_a_new_one(rules, has_place):
     driver = Driver(rules)

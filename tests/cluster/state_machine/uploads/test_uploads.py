@@ -137,6 +137,7 @@ def test_a_full_disk_takes_only_a_few_results_of_a_running_task(driver):
     assert complete(driver, tickets[0]).status == "completed"
 
 
+@pytest.mark.slow
 def test_a_dependant_and_a_notification_refer_to_a_large_result(driver):
     driver.worker()
     driver.submit("a", notify=Notify("told"), retention_ms=1)

@@ -28,9 +28,7 @@ from tests.cluster.state_machine.workflows.conftest import (
 )
 
 MIB = bytes(1 << 20)
-COUNTS = pytest.mark.parametrize(
-    "count", [2_000, pytest.param(10_000, marks=pytest.mark.integration)]
-)
+COUNTS = pytest.mark.parametrize("count", [2_000, pytest.param(10_000, marks=pytest.mark.long)])
 
 
 def fill(driver, count, result):
@@ -215,6 +213,7 @@ def counted(driver, status):
     return dict(driver.machine.answer(GetCounts()).by_status)[status]
 
 
+@pytest.mark.slow
 @COUNTS
 def test_a_parent_of_many_children_runs_twice(large, count):
     fan_out(large, count)
@@ -226,6 +225,7 @@ def test_a_parent_of_many_children_runs_twice(large, count):
     assert (counted(large, "completed"), large.task("a").deliveries) == (count + 1, 2)
 
 
+@pytest.mark.slow
 @COUNTS
 @pytest.mark.parametrize("force", [False, True])
 def test_many_children_are_cancelled_over_several_entries(large, count, force):
@@ -238,6 +238,7 @@ def test_many_children_are_cancelled_over_several_entries(large, count, force):
     assert large.events_max < 1_010
 
 
+@pytest.mark.slow
 @COUNTS
 @pytest.mark.parametrize("have_ended", [False, True])
 @deletes_unfinished
@@ -254,6 +255,7 @@ def test_many_children_are_deleted_over_several_entries(large, count, have_ended
     assert large.events_max < 1_010
 
 
+@pytest.mark.slow
 @COUNTS
 def test_many_dependants_wake_over_several_entries(large, count):
     large.put("x", retention_ms=0)
@@ -267,6 +269,7 @@ def test_many_dependants_wake_over_several_entries(large, count):
     assert large.events_max < 1_010
 
 
+@pytest.mark.slow
 def test_the_leases_of_one_answer_carry_few_steps_in_all(large):
     large.worker("first", slots=51)
     large.submit(*map(str, range(51)))

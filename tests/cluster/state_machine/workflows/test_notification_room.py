@@ -157,6 +157,7 @@ def test_a_waiting_task_saves_no_units_against_others(per_tenant):
     assert full.held("other") == ["light"]
 
 
+@pytest.mark.slow
 def test_a_wrong_count_of_running_tasks_is_noticed(full):
     full.machine.state.of(Notifying).running += 1
 

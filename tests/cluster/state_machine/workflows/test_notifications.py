@@ -110,6 +110,7 @@ def test_a_notification_fits_into_a_full_queue_and_a_full_memory(driver):
     assert len(sent(driver)) == 1
 
 
+@pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(st.datetimes(timezones=st.just(UTC)))
 @example(datetime(2000, 2, 29, 23, 59, 59, 999_000, UTC))

@@ -146,6 +146,7 @@ def test_suspending_ends_a_series_of_lost_workers(driver):
     assert driver.status("a") == "pending"
 
 
+@pytest.mark.slow
 def test_the_workflows_of_a_lost_worker_go_on_side_by_side(driver):
     driver.worker("lost", slots=200)
     driver.submit(*map(str, range(200)))

@@ -58,6 +58,7 @@ def test_under_the_released_rules_a_failed_task_asks_for_the_signal_again():
     assert refused.detail.endswith("again when the task has been resumed")
 
 
+@pytest.mark.slow
 def test_a_task_remembers_the_ids_of_its_newest_thousand_signals(driver):
     driver.put("a")
     driver.entry(*(Signal("a", "go", b"", signal_id=str(n)) for n in range(1_001)))

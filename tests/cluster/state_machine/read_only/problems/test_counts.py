@@ -319,6 +319,7 @@ def test_the_pending_tasks_are_counted_by_reason_and_tenant(driver):
     assert reasons["key"].detail == "another task has the key"
 
 
+@pytest.mark.slow
 def test_a_count_survives_changes_between_its_steps(driver):
     driver.do(Submit(tuple(new(each, type="t", tenant=each) for each in ids(700))))
     queries = CountTroubles(), CountWaiting()

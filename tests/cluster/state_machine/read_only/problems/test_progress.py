@@ -97,6 +97,7 @@ def test_one_slot_that_works_makes_the_hung_tasks_only_long_runs(site):
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("run_seconds", [0, 60])
 def test_a_retrying_task_that_holds_a_key_is_named(site, run_seconds):
     def handler(task, _):
@@ -219,6 +220,7 @@ def test_failures_began_after_the_last_wait_of_a_workflow(site):
     assert site.problems()[0]["since"] == "2027-01-15T09:02:01.000Z"
 
 
+@pytest.mark.slow
 def test_polling_holds_a_key_for_an_hour_before_that_is_a_problem(site):
     site.handler = lambda *_: NOT_READY | {"counts": False}
     site.submit(2, key="k")
@@ -227,6 +229,7 @@ def test_polling_holds_a_key_for_an_hour_before_that_is_a_problem(site):
     assert site.watch(20 * MINUTE, every=600, step=60) == {("stalled", "warning")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("per_minute", [3, 60])
 def test_a_type_that_has_become_far_slower_is_named_until_it_is_quick_again(site, per_minute):
     takes(site, 60)
@@ -241,6 +244,7 @@ def test_a_type_that_has_become_far_slower_is_named_until_it_is_quick_again(site
     assert site.texts() == []
 
 
+@pytest.mark.slow
 def test_slow_runs_become_the_usual_ones_after_an_hour(site):
     takes(site, 30)
 
@@ -250,12 +254,14 @@ def test_slow_runs_become_the_usual_ones_after_an_hour(site):
     assert site.problems() == []
 
 
+@pytest.mark.slow
 def test_a_type_with_quick_and_slow_runs_has_not_become_slower(site):
     site.handler = lambda task, _: 20 if task.number % 3 == 0 else 1
 
     assert site.watch(10 * MINUTE, every=30, step=2, per_minute=12) == set()
 
 
+@pytest.mark.slow
 def test_a_queue_that_grows_is_a_warning_with_its_rates(site):
     takes(site, 10)
     site.run(15 * MINUTE, step=5, per_minute=20)
@@ -269,7 +275,8 @@ def test_a_queue_that_grows_is_a_warning_with_its_rates(site):
     assert not [each for each in site.problems() if each["kind"] == "backlog"]
 
 
-@pytest.mark.parametrize("count", [2_000, pytest.param(20_000, marks=pytest.mark.integration)])
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [2_000, pytest.param(20_000, marks=pytest.mark.long)])
 def test_a_batch_that_drains_is_a_notice_with_its_end(count):
     site = Site()
     site.worker(slots=count // 400)
@@ -280,6 +287,7 @@ def test_a_batch_that_drains_is_a_notice_with_its_end(count):
     assert "at this pace all will start within 2 min" in site.texts()[0]
 
 
+@pytest.mark.slow
 def test_what_has_grown_during_a_pause_is_no_warning_afterwards(site):
     site.do(PauseQueue("default"))
     paused = site.watch(5 * MINUTE, step=10, per_minute=200)
@@ -327,6 +335,7 @@ def test_a_wait_that_is_longer_than_usual_has_no_estimate(site):
     )
 
 
+@pytest.mark.slow
 def test_a_deployment_under_an_old_backlog_has_two_minutes(site):
     site.submit(1_500)
     site.watch(3 * MINUTE)
@@ -394,6 +403,7 @@ def test_a_type_without_a_history_has_an_hour_and_then_only_the_fact(site):
     ]
 
 
+@pytest.mark.slow
 def test_an_export_that_always_takes_two_hours_is_no_problem(site):
     takes(site, 2 * HOUR)
     site.submit(type_="export")
@@ -547,6 +557,7 @@ def test_a_worker_that_was_mended_is_no_longer_named(site):
     assert (before, named_workers(site)) == (["x"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("share", [1, 3, 7])
 def test_no_worker_is_blamed_for_failures_that_all_have(site, share):
     for name in "xyz":
