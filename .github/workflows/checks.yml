@@ -1,4 +1,5 @@
-# Checks each change: the gate on Linux, and what Quorate supports on macOS and on Windows.
+# Checks each change: `make test` with the oldest Python, the gate on Linux, and what Quorate
+# supports on macOS and on Windows.
 #
 # This workflow passes actionlint, but has not run yet.
 name: checks
@@ -18,9 +19,19 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.11"}
+      - run: make test PYTHON=python3.11
+
   gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 30
     steps:
       # Upgrade tests take the releases from the history.
       - uses: actions/checkout@v5
@@ -47,7 +58,9 @@ jobs:
       - run: make demo PYTHON=python3.12 DEMO_FLAGS=--exit
       - run: .venv/bin/quorate chaos run kill-the-leader --http-port 5300
       - name: Run the tests that depend on the system
-        run: make test SUITE=extended PROCESSES=0 TEST_FLAGS='tests/systems/test_macos.py -k depend_on_the_system'
+        run: |
+          make .venv/.for-development PYTHON=python3.12
+          .venv/bin/python -m pytest tests/systems/test_macos.py -k depend_on_the_system
 
   windows:
     runs-on: windows-2025

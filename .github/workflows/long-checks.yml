@@ -1,5 +1,5 @@
-# Runs each part of a long check as a job of its own: `make integrations` each night, and
-# `make extended` for a release or when it is started by hand. tests/long_check_parts.py lists the parts.
+# Runs each part of a check as a job of its own: `make test-long` each night, and also
+# `make test-systems` for a release or when it is started by hand. tests/check_parts.py lists the parts.
 #
 # This workflow passes actionlint, but has not run yet.
 name: long-checks
@@ -9,7 +9,7 @@ on:
     - cron: "17 2 * * *"
   workflow_dispatch:
     inputs:
-      check: {type: choice, options: [integrations, extended], default: integrations}
+      check: {type: choice, options: [long, systems], default: long}
       parts: {type: string, description: "The parts, separated by spaces. By default, all."}
   workflow_call:
     inputs:
@@ -17,7 +17,7 @@ on:
       parts: {type: string}
 
 env:
-  CHECK: ${{ inputs.check || 'integrations' }}
+  CHECK: ${{ inputs.check || 'long' }}
 
 permissions:
   contents: read
@@ -33,13 +33,13 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-python@v6
         with: {python-version: "3.12"}
-      - run: python -m pip install packaging
+      - run: python -m pip install pytest
       - id: list
         env:
           PARTS: ${{ inputs.parts }}
         run: |
           read -ra asked <<< "$PARTS"
-          parts=$(python -m tests.long_checks "$CHECK" "${asked[@]}" --list)
+          parts=$(python -m tests.checks "$CHECK" "${asked[@]}" --list)
           echo "parts=$parts" >> "$GITHUB_OUTPUT"
 
   part:
@@ -59,14 +59,11 @@ jobs:
         with: {persist-credentials: false, fetch-depth: 0}
       - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
+      # Other parts bring newer Pythons, but some tests need the oldest.
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.11"}
       - name: Prepare the runner
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes python3-dev python3-venv
-          sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
+        run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
       # Only root can install the tests' programs, mount small disks and make network namespaces.
       - name: Run the part
-        run: sudo --set-home env "PATH=$PATH" CI=true make "$CHECK" PARTS="$PART"
-      - name: Show its log
-        if: always()
-        run: cat "build/$CHECK/$PART.log"
+        run: sudo --set-home env "PATH=$PATH" CI=true make "test-$CHECK" PARTS="$PART"

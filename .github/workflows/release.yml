@@ -23,7 +23,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        check: [integrations, extended]
+        check: [long, systems]
     uses: ./.github/workflows/long-checks.yml
     with:
       check: ${{ matrix.check }}
