@@ -15,13 +15,19 @@ from quorate.chaos.simulation.profiles.catalogue import PROFILES
 from tests import workloads
 from tests.chaos.simulation import hunt
 from tests.chaos.simulation.bug_scenarios import (
+    HUNT,
     Case,
     Faults,
     Record,
     Scenario,
+    cases,
     read_table,
     write_table,
 )
+
+
+def test_each_bug_has_a_scenario_and_each_scenario_a_bug() -> None:
+    assert sorted(read_table()) == cases(), f"run `{HUNT} --from-round 1`"
 
 
 @pytest.mark.long
