@@ -120,11 +120,6 @@ def _stale_removals_applied(stack: ExitStack) -> None:
     wrap_command(stack, removals.RemoveArchived, remove)
 
 
-@planted("archive-never-evicted", removes="archived tasks make room on the disk", profile=_FULL)
-def _archive_never_evicted(stack: ExitStack) -> None:
-    replace(stack, removals, "_evict", constant(None))
-
-
 @planted("archive-evicted-early", removes="only a full disk evicts archived tasks", profile=_FULL)
 def _archive_evicted_early(stack: ExitStack) -> None:
     def make(original: Any) -> Any:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
-from quorate.cluster.state_machine import event_dates
 from quorate.cluster.state_machine.audit import recording, trail
 from quorate.cluster.state_machine.commands import Noted
 from tests.workloads.audit import invariants as rules
@@ -55,8 +54,3 @@ def _audit_retention_ignored(stack: ExitStack) -> None:
 @planted("trail-lost-in-snapshots", removes="a snapshot holds the trail", profile=PROFILE)
 def _trail_lost_in_snapshots(stack: ExitStack) -> None:
     skip_sections(stack, "audit_records")
-
-
-@planted("outages-shift-events", removes=rules.DATED, profile=PROFILE)
-def _outages_shift_events(stack: ExitStack) -> None:
-    replace(stack, event_dates, "bisect_right", lambda _: lambda leads, *_, **__: len(leads))

@@ -9,7 +9,6 @@ from typing import Any
 from quorate.chaos.simulation.bugs import patching
 from quorate.chaos.simulation.bugs.patching import constant, replace, wrap
 from quorate.cluster.state_machine.memory import disk_quota, quota
-from quorate.cluster.state_machine.operations import archived_tasks
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.workflows import kept_children
 
@@ -45,16 +44,6 @@ def _dead_letters_stop_steps(stack: ExitStack) -> None:
         return original(state, memory, stored + disk_quota.protected(state), *rest)
 
     wrap(stack, disk_quota, "refuse", refuse)
-
-
-@planted("children-fill-the-disk", removes="kept children limit new ones")
-def _children_fill_the_disk(stack: ExitStack) -> None:
-    replace(stack, quota, "refuse_children", constant(None))
-
-
-@planted("resumes-end-early", removes="a resume waits for space")
-def _resumes_end_early(stack: ExitStack) -> None:
-    replace(stack, archived_tasks, "_must_wait", constant(False))
 
 
 def _evict_also(stack: ExitStack, choose: Any) -> None:

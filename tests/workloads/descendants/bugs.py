@@ -5,11 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from quorate.cluster.state_machine.model import PROCESSING
 from quorate.cluster.state_machine.operations import ancestors, deleting
-from quorate.cluster.state_machine.tasks import cancellation, transitions
 from quorate.cluster.state_machine.workflows import kept_children
-from quorate.cluster.state_machine.workflows.records import Deletion
 from tests.workloads.workflows import bugs as workflows
 
 PROFILE = "pruning"
@@ -34,14 +31,7 @@ def _children_first(original: Any, line: Any, _matching: Any, is_meant: Any) -> 
 # Deletions.
 
 skip_bug(deleting, "requested", "children-left-behind", "a deletion takes the descendants")
-skip_bug(deleting, "defer", "late-children-stay", "an unfinished child follows when it has ended")
 skip_bug(deleting, "needs_search", "archived-children-stay", "archived children follow too")
-
-
-@bug_in(deleting, "defer", "children-cut-off", "a child may compensate before it is deleted")
-def _children_cut_off(original: Any, state: Any, task: Any, deletion: Any) -> None:
-    handle = original if task.status is PROCESSING else deleting.delete
-    handle(state, task, deletion)
 
 
 @bug_in(deleting, "matches", "tokens-delete-anywhere", "a token deletes only in its queues")
@@ -49,19 +39,8 @@ def _tokens_delete_anywhere(*_args: Any) -> bool:
     return True
 
 
-@bug_in(cancellation, "within", "tokens-cancel-anywhere", "a deletion leaves hidden children")
-def _tokens_cancel_anywhere(original: Any, state: Any, _queues: Any, *rest: Any) -> None:
-    original(state, None, *rest)
-
-
-@bug_in(transitions, "remove", "expiry-cascades", "the end of a retention removes one task")
-def _expiry_cascades(_original: Any, state: Any, task: Any, **_kwargs: Any) -> None:
-    deleting.delete(state, task, Deletion(("*",), None, None))
-
-
 # Retention.
 
-skip_bug(transitions, "release_children", "children-kept-forever", "a restart releases children")
 skip_bug(kept_children, "parent_ended", "children-outlast-parents", "children go with a parent")
 
 

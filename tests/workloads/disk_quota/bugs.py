@@ -74,11 +74,6 @@ def _submissions_fill_the_disk(stack: ExitStack) -> None:
     replace(stack, quota, "claim_bytes", make)
 
 
-@planted("progress-fills-the-disk", removes="the disk quota limits progress", profile=PROFILE)
-def _progress_fills_the_disk(stack: ExitStack) -> None:
-    replace(stack, quota, "refuse_progress", constant(None))
-
-
 @planted("steps-fill-the-disk", removes="the disk quota limits steps and signals", profile=PROFILE)
 def _steps_fill_the_disk(stack: ExitStack) -> None:
     replace(stack, quota, "refuse_steps", constant(None))

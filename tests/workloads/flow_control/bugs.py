@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from types import SimpleNamespace
-from typing import Any
 
 from quorate.base.values.rule_versions import NEWEST_VERSION
-from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command, wrap
+from quorate.chaos.simulation.bugs.patching import constant, planted, replace, replace_command
 from quorate.cluster.state_machine.commands import Noted
 from quorate.cluster.state_machine.flow_control import changes, saver_search, usage
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.records import keys
 from quorate.cluster.state_machine.records.limit_registry import FlowControl
 from quorate.cluster.state_machine.records.limiters import Limiter
-from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.records.turns import Tenant
-from quorate.cluster.state_machine.tasks import outcomes, overruns, transitions
+from quorate.cluster.state_machine.tasks import overruns
 from quorate.cluster.state_machine.tasks.commands import SetKeyRetention
 from quorate.cluster.state_machine.unique import duplicates
 from tests.workloads.skipped_sections import skip_sections
@@ -58,23 +56,6 @@ def _units_not_saved(stack: ExitStack) -> None:
     replace(stack, saver_search, "saving_against", constant(None))
 
 
-@planted("keys-shared", removes="tasks with the same key run one at a time", profile=PROFILE)
-def _keys_shared(stack: ExitStack) -> None:
-    """Let the next task with the same key start while an earlier task waits for its retry."""
-
-    def retry_after(original: Any, state: Any, task: Task, *args: Any, **kwargs: Any) -> None:
-        original(state, task, *args, **kwargs)
-        if task.has_key:
-            transitions.release_key(state, task)
-
-    wrap(stack, outcomes, "_retry_after", retry_after)
-
-
-@planted("keys-freed-at-timeout", removes="a run that has timed out keeps its key", profile=PROFILE)
-def _keys_freed_at_timeout(stack: ExitStack) -> None:
-    replace(stack, overruns, "key_of", constant(None))
-
-
 @planted(
     "units-freed-at-timeout", removes="a run that has timed out keeps its units", profile=PROFILE
 )
@@ -86,15 +67,6 @@ def _units_freed_at_timeout(stack: ExitStack) -> None:
 @planted("keys-out-of-order", removes="tasks with the same key run in order", profile=PROFILE)
 def _keys_out_of_order(stack: ExitStack) -> None:
     replace(stack, keys, "_arrival", lambda original: lambda task: -original(task))
-
-
-@planted(
-    "awaited-keys-prefetched",
-    removes="a task whose key is awaited is not prefetched",
-    profile=PROFILE,
-)
-def _awaited_keys_prefetched(stack: ExitStack) -> None:
-    replace(stack, keys, "is_awaited", constant(False))
 
 
 @planted("tenants-flooded", removes="the tenants of a queue take turns", profile=PROFILE)

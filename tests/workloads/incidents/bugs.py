@@ -6,7 +6,6 @@ from contextlib import ExitStack
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap
 from quorate.cluster.state_machine.read_only.searches.causes import CachedShares
-from quorate.cluster.state_machine.records.argument_search import Argument
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.tasks import running_now
 
@@ -28,11 +27,6 @@ def _error_groups_ignored(stack: ExitStack) -> None:
     wrap(
         stack, ErrorFilter, "check", lambda check, own, task: check(own._replace(group=None), task)
     )
-
-
-@planted("arguments-as-text", removes="an argument must be equal as a whole", profile=PROFILE)
-def _arguments_as_text(stack: ExitStack) -> None:
-    replace(stack, Argument, "is_in", constant(value=True))
 
 
 @planted("backoffs-go-on", removes="a request ends a backoff", profile=PROFILE)

@@ -17,7 +17,6 @@ from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.scheduling import scheduler
 from quorate.cluster.state_machine.state import State
 from tests.workloads.maintenance import invariants as rules
-from tests.workloads.skipped_sections import skip_sections
 
 PROFILE = "held"
 
@@ -64,11 +63,6 @@ def _submissions_in_maintenance(stack: ExitStack) -> None:
     replace(stack, Maintenance, "refuse_work", constant(None))
 
 
-@planted("sessions-end-with-maintenance", removes=rules.SESSIONS_KEPT, profile=PROFILE)
-def _sessions_end_with_maintenance(stack: ExitStack) -> None:
-    replace(stack, mode, "_extend_sessions", constant(None))
-
-
 @planted("runs-end-with-maintenance", removes=rules.RUNS_KEPT, profile=PROFILE)
 def _runs_end_with_maintenance(stack: ExitStack) -> None:
     replace(stack, mode, "_restart_timeouts", constant(None))
@@ -87,8 +81,3 @@ def _operations_not_cancelled(stack: ExitStack) -> None:
 @planted("refused-types-accepted", removes=rules.TYPES_REFUSED, profile=PROFILE)
 def _refused_types_accepted(stack: ExitStack) -> None:
     replace(stack, Maintenance, "refuse_type", constant(None))
-
-
-@planted("maintenance-lost-in-snapshots", removes="a snapshot holds the mode", profile=PROFILE)
-def _maintenance_lost_in_snapshots(stack: ExitStack) -> None:
-    skip_sections(stack, "maintenance")

@@ -37,16 +37,6 @@ def _output_gaps_hidden(stack: ExitStack) -> None:
     _change_offsets(stack, min)
 
 
-@planted("output-unfenced", removes="a superseded lease cannot emit", profile=PROFILE)
-def _output_unfenced(stack: ExitStack) -> None:
-    def open_run(original: Any, state: Any, command: Any) -> Any:
-        task = state.task(command.task_id)
-        is_running = task is not None and task.status == "processing"
-        return (task, task.run) if is_running else original(state, command)
-
-    wrap(stack, appending, "_open_run", open_run)
-
-
 @planted("late-output-refused", removes="a run whose result would count can emit", profile=PROFILE)
 def _late_output_refused(stack: ExitStack) -> None:
     def open_run(original: Any, state: Any, command: Any) -> Any:

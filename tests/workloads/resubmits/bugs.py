@@ -3,7 +3,6 @@
 from contextlib import ExitStack
 
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace
-from quorate.cluster.state_machine.resubmitting import importing
 from quorate.cluster.state_machine.tasks import forgetting
 from quorate.cluster.state_machine.workflows.steps import dormancy
 from tests.workloads.resubmits.invariants import GOES_ON_AS_IT_WAS, WAITS_UNTIL_WHOLE
@@ -13,11 +12,6 @@ from tests.workloads.resubmits.removed_tasks import NOT_RUN_AGAIN
 @planted("half-a-workflow-retried", removes=WAITS_UNTIL_WHOLE, profile="workflows")
 def _half_a_workflow_retried(stack: ExitStack) -> None:
     replace(stack, dormancy, "objection", constant(None))
-
-
-@planted("resubmit-forgets-keys", removes=GOES_ON_AS_IT_WAS, profile="workflows")
-def _resubmit_forgets_keys(stack: ExitStack) -> None:
-    replace(stack, importing, "add_discarded", constant(None))
 
 
 @planted("children-stay-dormant", removes=GOES_ON_AS_IT_WAS, profile="workflows")

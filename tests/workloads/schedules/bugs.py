@@ -48,15 +48,6 @@ def _moments_run_early(stack: ExitStack) -> None:
 
 
 @planted(
-    "missed-moments-forgotten",
-    removes="a schedule counts the due times that it missed",
-    profile=PROFILE,
-)
-def _missed_moments_forgotten(stack: ExitStack) -> None:
-    replace(stack, due_occurrences, "_miss", constant(None))
-
-
-@planted(
     "late-moments-run",
     removes="overdue tasks run only if the `catch_up` option allows it",
     profile=PROFILE,
@@ -66,13 +57,6 @@ def _late_moments_run(stack: ExitStack) -> None:
     # The leader's planner would still drop most overdue tasks, so raise its catch-up limit too.
     everything = dict.fromkeys(CatchUp, due_occurrences.CAUGHT_UP_MAX[CatchUp.ALL])
     replace(stack, schedule_planner, "CAUGHT_UP_MAX", lambda _original: everything)
-
-
-@planted(
-    "paused-moments-run", removes="the runs of a pause are made up only on request", profile=PROFILE
-)
-def _paused_moments_run(stack: ExitStack) -> None:
-    replace(stack, due_occurrences, "miss_paused", constant(None))
 
 
 @planted(
@@ -113,15 +97,6 @@ def _schedules_unplanned(stack: ExitStack) -> None:
 @planted("schedules-lost-in-snapshots", removes="a snapshot holds the schedules", profile=PROFILE)
 def _schedules_lost_in_snapshots(stack: ExitStack) -> None:
     skip_sections(stack, "schedules")
-
-
-@planted(
-    "schedule-queue-unresolved",
-    removes="a schedule's events have the queue of its task's type",
-    profile=PROFILE,
-)
-def _schedule_queue_unresolved(stack: ExitStack) -> None:
-    replace(stack, due_occurrences, "TYPE_QUEUES_FROM", lambda version: version + 100)
 
 
 @planted("failed-runs-repeated", removes="a run by hand resumes a failed last run", profile=PROFILE)

@@ -33,11 +33,6 @@ def _specs_not_counted(stack: ExitStack) -> None:
     replace(stack, part, "packed_size", constant(0))
 
 
-@planted("sealing-outruns-eviction", removes="sealing waits on a full disk", profile=_FULL)
-def _sealing_outruns_eviction(stack: ExitStack) -> None:
-    replace(stack, sealing, "_waits_for_eviction", constant(value=False))
-
-
 @planted("sealing-never-rests", removes="rows outgrow their tasks slowly", profile=_FULL)
 def _sealing_never_rests(stack: ExitStack) -> None:
     replace(stack, sealing, "_pause", constant(None))

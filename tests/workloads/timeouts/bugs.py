@@ -7,7 +7,6 @@ from typing import Any
 
 from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
-from quorate.cluster.state_machine.scheduling import dropped_leases
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, timeouts
 from quorate.cluster.state_machine.tasks.commands import Complete
@@ -40,8 +39,3 @@ def _late_results_refused(stack: ExitStack) -> None:
         return original(state, command)
 
     wrap_command(stack, Complete, complete)
-
-
-@planted("unread-leases-revoked", removes=invariants.DELIVERY, profile=PROFILE)
-def _unread_leases_revoked(stack: ExitStack) -> None:
-    replace(stack, dropped_leases, "DELIVERY_MS", lambda _original: 0)

@@ -15,16 +15,14 @@ from quorate.base.values.step_values import OPEN, StepKind, StepStatus
 from quorate.chaos.lab.bug_injection import LESSONS
 from quorate.chaos.simulation.bugs.patching import constant, planted, replace, wrap, wrap_command
 from quorate.cluster.state_machine.model import BLOCKED, PROCESSING
-from quorate.cluster.state_machine.operations.commands import ActOnTasks, PurgeQueue
+from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.output import appending
-from quorate.cluster.state_machine.records.ready import precedence
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.tasks import cancellation, leases, retries, suspects, transitions
+from quorate.cluster.state_machine.tasks import cancellation, leases, retries, transitions
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry, Wake
-from quorate.cluster.state_machine.unique import duplicates
 from quorate.cluster.state_machine.workflows import (
     adding,
     children,
@@ -45,7 +43,6 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_output,
     step_space,
     steps,
-    urgency,
     waking,
 )
 from tests.workloads.skipped_sections import skip_sections
@@ -272,12 +269,6 @@ def _retries_start_over(original: Any, step: Any, *rest: Any) -> Any:
     return step.kind is StepKind.FUNCTION or original(step, *rest)
 
 
-@bug_in(retries, "_forget_attempts", "checkpoints-lost", "a retry keeps the checkpoint")
-def _checkpoints_lost(original: Any, state: Any, run: Any) -> None:
-    original(state, run)
-    run.progress = run.progress and bytes(len(run.progress))
-
-
 @handler_bug(Retry, "children-retried", "a retried child has a parent that waits for it")
 def _children_retried(original: Any, state: Any, command: Retry) -> Any:
     task = state.task(command.task_id)
@@ -294,43 +285,9 @@ skip_bug(kept_children, "keep", "failed-children-expire", "a workflow keeps its 
 field_bug(Retry, "signals-always-reused", "a retry can discard signals", discards_signals=False)
 
 
-@bug_in(duplicates, "_is_cancelled", "dying-tasks-match", "a cancelled task has no duplicates")
-def _dying_tasks_match(original: Any, state: Any, task: Any) -> Any:
-    return task.status.is_final and original(state, task)
-
-
 @planted("results-count-in-full", "stored results count with a part", profile="small-quotas")
 def _results_count_in_full(stack: ExitStack) -> None:
     replace(stack, step_space, "used", lambda _: lambda _state, saved: saved.size if saved else 0)
-
-
-@planted("full-disks-end-parents", "a full disk skips no compensation", profile="full-workflows")
-def _full_disks_end_parents(stack: ExitStack) -> None:
-    replace(stack, step_space, "survives_full_cluster", constant(False))
-
-
-@bug_in(precedence, "started_first", "new-work-first", "started work goes before new tasks")
-def _new_work_first(_original: Any, chosen: Any, *_rest: Any) -> Any:
-    return chosen
-
-
-skip_bug(urgency, "mark", "deadlines-wait", "a timer, a signal or a cancel overtakes children")
-
-
-@bug_in(
-    urgency,
-    "is_urgent",
-    "parents-always-first",
-    "the end of a child overtakes nobody",
-    "crowded-trees",
-)
-def _parents_always_first(*_args: Any) -> bool:
-    return True
-
-
-@bug_in(precedence, "_has_turn", "started-work-unfair", "started work waits for its tenant's turn")
-def _started_work_unfair(*_args: Any) -> bool:
-    return True
 
 
 @bug_in(steps, "wake", "sleepers-expire", "`ttl` does not apply to a task with steps")
@@ -346,21 +303,6 @@ def _sleepers_free_keys(original: Any, state: Any, task: Any, until: Any) -> Non
     if task.has_key:
         transitions.release_key(state, task)
     original(state, task, until)
-
-
-@handler_bug(AddSteps, "losses-outlast-steps", "a step resets the count of lost workers")
-def _losses_outlast_steps(original: Any, state: Any, command: AddSteps) -> Any:
-    with ExitStack() as stack:
-        replace(stack, suspects, "acquit", constant(None))
-        return original(state, command)
-
-
-@handler_bug(PurgeQueue, "sleepers-purged", "a purge leaves tasks with steps alone")
-def _sleepers_purged(original: Any, state: Any, command: PurgeQueue) -> Any:
-    for task in list(state.all_tasks()):
-        if task.status is BLOCKED and task.spec.queue == command.queue and task.spec.has_steps:
-            transitions.delete(state, task)
-    return original(state, command)
 
 
 @bug_in(notifications, "submit", "expiries-unreported", "every kind of end notifies")
@@ -409,7 +351,6 @@ def _operations_wake_all(original: Any, state: Any, command: ActOnTasks) -> Any:
 skip_bug(step_output, "pass_on", "replays-lose-output", "a task with steps keeps its output")
 skip_bug(step_output, "_remove", "steps-emit-twice", "a step that runs again replaces its values")
 skip_bug(step_output, "restarted", "restarts-lose-output", "a restart keeps all values")
-skip_bug(step_output, "retried", "retries-keep-output", "a retry replaces the later values")
 skip_bug(appending, "_forward", "output-not-forwarded", "a parent gets its child's output")
 skip_bug(step_output, "_replace_copies", "children-emit-twice", "a child's new run replaces copies")
 

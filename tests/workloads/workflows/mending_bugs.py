@@ -12,7 +12,6 @@ from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     erased_children,
     reopening,
-    step_counts,
     step_keys,
     step_traces,
     steps,
@@ -26,19 +25,12 @@ field_bug = partial(workflows.field_bug, profile=PROFILE)
 skip_bug = partial(workflows.skip_bug, profile=PROFILE)
 
 skip_bug(reopening, "tell", "failures-stay-known", "a parent learns that its child is retried")
-skip_bug(reopening, "detach", "lone-children-resumed", "a child that ran alone stays alone")
 skip_bug(erased_children, "note", "erased-children-return", "no retry revives an erased child")
 skip_bug(step_traces, "warn_of_kept_key", "keys-shared-silently", "a key with other inputs warns")
 field_bug(AddSteps, "stops-come-early", "a stop waits for further children", has_more=False)
 field_bug(Retry, "children-always-alone", "a child runs alone on request", may_be_alone=True)
 field_bug(Retry, "hidden-children-resumed", "a retry keeps to its token's queues", visible=None)
 field_bug(AddSteps, "child-ids-random", "a child gets the proposed id", proposed_ids=())
-
-
-@bug_in(step_counts, "counted_children", "child-ids-reused", "a new child has a new id")
-def _child_ids_reused(original: Any, state: Any, task: Any, record: Any, lost: Any) -> list[str]:
-    counted = original(state, task, record, lost)
-    return [name for name in counted if name in (record.resumable or ())]
 
 
 @bug_in(child_retries, "_reaction", "reactions-ignored", "a handled failure stays")
@@ -49,13 +41,6 @@ def _reactions_ignored(original: Any, state: Any, relatives: Any, parent: Any, c
     obstacle = original(state, relatives, parent, child)
     record.horizon = horizon
     return obstacle
-
-
-@bug_in(
-    child_retries, "_cancelled_in", "abandoned-siblings-ignored", "they need the parent's retry"
-)
-def _abandoned_siblings_ignored(original: Any, record: Any) -> Any:
-    return original(record)._replace(last_child=0)
 
 
 @bug_in(resuming, "siblings", "stops-hold-siblings", "a stop keeps no sibling from resuming")

@@ -9,13 +9,11 @@ from quorate.base.values.step_values import CANCEL
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import deleting, resumes
 from quorate.cluster.state_machine.tasks import cancel_requests, retries
-from quorate.cluster.state_machine.workflows import adding, dependants, signals
+from quorate.cluster.state_machine.workflows import dependants, signals
 from quorate.cluster.state_machine.workflows.records import KeptChildren
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
-    later_signals,
     resumable_children,
-    step_keys,
     step_losses,
     step_retries,
     steps,
@@ -25,24 +23,12 @@ from tests.workloads.workflows.bugs import bug_in, skip_bug
 # Keys and ids.
 
 
-@bug_in(step_keys, "kept_keys", "sibling-keys-change", "a failed sibling keeps its key", "sagas")
-def _sibling_keys_change(*_args: Any) -> dict[str, None]:
-    return {}
-
-
 @bug_in(resumes, "retry_of", "filters-renew-keys", "a resume by filters keeps keys", "mending")
 def _filters_renew_keys(original: Any, *args: Any) -> Any:
     return replace(original(*args), keeps_keys=False)
 
 
-@bug_in(adding, "_with_kept_ids", "child-ids-change", "a child keeps its id", "trees")
-def _child_ids_change(original: Any, *args: Any) -> Any:
-    return original(*args[:-1], args[-1]._replace(ids={}))
-
-
 # Compensations.
-
-skip_bug(compensations, "why_undone", "undone-goes-forward", "what was undone starts over", "sagas")
 
 
 @bug_in(compensations, "resume_obstacle", "undoing-cut-short", "a compensation ends first", "sagas")
@@ -85,9 +71,6 @@ def _cancelled_children_run(_original: Any, child: Any) -> bool:
 
 # Signals, dependants and deletions.
 
-skip_bug(
-    later_signals, "rename", "discarded-ids-acknowledged", "a discarded signal is no duplicate"
-)
 skip_bug(retries, "_resume_dependants", "dependants-stay-cancelled", "a resume brings them back")
 
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
-from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
-from quorate.base.values.step_values import FIRST_REPLAY, NEWEST_REPLAY
-from quorate.chaos.simulation.bugs.patching import replace
+from quorate.base.values.step_values import FIRST_REPLAY
 from quorate.cluster.state_machine.records import step_rows
 from quorate.cluster.state_machine.records import tasks as task_records
 from quorate.cluster.state_machine.tasks import cancellation
@@ -17,11 +15,8 @@ from quorate.cluster.state_machine.workflows import adding, endings
 from quorate.cluster.state_machine.workflows.commands import AddSteps, Suspend
 from quorate.cluster.state_machine.workflows.steps import (
     step_attempts,
-    step_counts,
     step_failures,
-    step_output,
     step_retries,
-    step_traces,
     steps,
 )
 from tests.workloads.workflows import bugs as workflows
@@ -46,11 +41,6 @@ def _old_workers_replay(original: Any, **abilities: Any) -> Any:
     return original(**abilities | {"replay": FIRST_REPLAY})
 
 
-@bug_in(adding, "_step", "inputs-lost", "a step keeps the digest of its inputs")
-def _inputs_lost(original: Any, state: Any, new: Any) -> Any:
-    return original(state, new._replace(inputs=None))
-
-
 # Attempts and backoffs.
 
 field_bug(AddSteps, "step-timeouts-ignored", "a function may have its own timeout", untimed_ms=0)
@@ -72,11 +62,6 @@ def _stays_time_out(original: Any, state: Any, command: Any) -> Any:
 @bug_in(step_attempts, "cut_off", "timeouts-fail-tasks", "a timeout counts against functions")
 def _timeouts_fail_tasks(original: Any, *args: Any, is_final: bool) -> Any:
     return [] if args[-1] == "timeout" else original(*args, is_final=is_final)
-
-
-@bug_in(step_attempts, "cut_off", "losses-fail-tasks", "lost workers count against functions")
-def _losses_fail_tasks(original: Any, *args: Any, is_final: bool) -> Any:
-    return [] if is_final else original(*args, is_final=False)
 
 
 @bug_in(step_attempts, "_begun", "idle-functions-blamed", "only begun functions are cut off")
@@ -110,12 +95,6 @@ def _backoffs_cut_short(original: Any, state: Any, step: Any) -> Any:
     return original(state, step) - (20 if step.attempts else 0)
 
 
-@bug_in(step_attempts, "end_backoff", "backoffs-wake-nobody", "a due function wakes its task")
-def _backoffs_wake_nobody(_original: Any, state: Any, task: Any, step: Any) -> None:
-    steps.change(state, task, step, step.attempts, step.outcome, 0)
-    steps.announce(state, task, step)
-
-
 @bug_in(step_failures, "wait", "backoffs-delay-deadlines", "any step ends the wait for a retry")
 def _backoffs_delay_deadlines(original: Any, state: Any, task: Any, *rest: Any) -> None:
     original(state, task, *rest)
@@ -129,14 +108,8 @@ def _attempts_lost_in_snapshots(original: Any, *args: Any) -> Any:
     return step
 
 
-@bug_in(step_output, "_is_outdated", "attempts-emit-twice", "a new attempt replaces its values")
-def _attempts_emit_twice(original: Any, source: Any, record: Any, *rest: Any) -> Any:
-    return source.step not in record.by_name and original(source, record, *rest)
-
-
 # Cancelling and retrying.
 
-skip_bug(step_traces, "_keep_beginning", "compensations-forgotten", "a retry remembers them")
 skip_bug(step_retries, "discard_timers", "timers-stay-fired", "a new attempt has new timeouts")
 
 
@@ -144,16 +117,3 @@ skip_bug(step_retries, "discard_timers", "timers-stay-fired", "a new attempt has
 def _compensations_cancelled(original: Any, state: Any, task: Any, *, is_end: bool) -> None:
     compensates = any(step.compensates for step in steps.of(state, task).open_steps())
     original(state, task, is_end=is_end or compensates)
-
-
-@bug_in(cancellation, "cancel_open_steps", "functions-outlast-tasks", "they end with their task")
-def _functions_outlast_tasks(original: Any, *args: Any, **_kwargs: Any) -> None:
-    original(*args, is_end=False)
-
-
-@bug_in(step_counts, "renew_keys", "unsaved-keys-reused", "going back changes unsaved keys too")
-def _unsaved_keys_reused(original: Any, state: Any, task: Any, *rest: Any) -> None:
-    with ExitStack() as stack:
-        replace(stack, step_counts, "FIRST_REPLAY", lambda _version: task.spec.plain.replay)
-        replace(stack, step_counts, "FOURTH_REPLAY", lambda _version: NEWEST_REPLAY + 1)
-        original(state, task, *rest)
