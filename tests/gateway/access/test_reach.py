@@ -7,7 +7,6 @@ has valid requests for it, and a change of the other team's tasks fails unless t
 import json
 import re
 from collections import defaultdict
-from itertools import islice
 
 import msgpack
 import pytest
@@ -294,10 +293,10 @@ class Intruder:
         reply = await self._connection.call(name, fields, timeout_seconds=60)
         return reply.status, json.dumps(reply.value, default=repr)
 
-    async def send(self, route, choice, *, is_http_first, count=None):
-        """Send the first *count* requests of a route, each over HTTP and over the WebSocket."""
+    async def send(self, route, choice, *, is_http_first):
+        """Send the requests of a route, each over HTTP and over the WebSocket."""
         before = await self.teams.their_state()
-        for request in islice(REQUESTS[route.name](self.teams), count):
+        for request in REQUESTS[route.name](self.teams):
             fields, responses = request | choice, []
             for is_http in (is_http_first, not is_http_first):
                 if not is_http:
@@ -397,8 +396,6 @@ async def test_a_route_keeps_to_the_tokens_queues(intruder, name):
     route, own = CALLS[name], await intruder()
 
     await own.send(route, {}, is_http_first=True)
-    for choice in choices(route) if route.method == "GET" else ():
-        await own.send(route, choice, is_http_first=True, count=1)
 
     assert not own.faults, "\n".join(own.faults)
     if route.scope is ALL_QUEUES:

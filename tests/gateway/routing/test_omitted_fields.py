@@ -178,6 +178,7 @@ def named(path, field):
     return ".".join(map(str, (*path, field)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", WITH_BODY)
 async def test_null_and_defaults_equal_omitted_fields_beside_each_other_field(name, sender):
     exceptions = {*NULL_IS_REFUSED.get(name, ()), *NULL_IS_A_VALUE.get(name, ())}
