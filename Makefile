@@ -3,8 +3,8 @@
 
 VENV ?= .venv
 PYTHON ?=
-# Tests wait for a third of their time, so one more runs at once than there are processors.
-PROCESSES ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
+# Tests wait for half of their time, so more parts run at once than there are processors.
+PROCESSES ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 2)))
 MINUTES ?= 30
 bin := $(VENV)/bin
 # docs/internals/testing.md describes the checks.

@@ -15,11 +15,12 @@ import pytest
 from quorate import BlockingClient
 from tests.manual.pages import ROOT
 
+pytestmark = pytest.mark.systems
+
 IMITATION = {"PYTHONPATH": str(Path(__file__).with_name("macos")), "QUORATE_INTERPRETED": "1"}
 MACOS = {} if sys.platform == "darwin" else IMITATION
 
 
-@pytest.mark.systems
 @pytest.mark.parametrize(
     "code",
     [
@@ -63,7 +64,6 @@ def test_a_node_runs_without_the_calls_of_linux(command_line, free_port):
     assert "Traceback" not in told
 
 
-@pytest.mark.systems
 @pytest.mark.parametrize(
     "tests",
     [
@@ -88,7 +88,6 @@ def test_the_tests_that_depend_on_the_system_pass(tests, tmp_path):
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.systems
 @pytest.mark.parametrize(
     "command", ["up --demo --exit --port", "chaos run kill-the-leader --http-port"]
 )
