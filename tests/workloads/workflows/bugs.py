@@ -43,6 +43,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_output,
     step_space,
     steps,
+    urgency,
     waking,
 )
 from tests.workloads.skipped_sections import skip_sections
@@ -283,6 +284,22 @@ def _children_retried(original: Any, state: Any, command: Retry) -> Any:
 skip_bug(holds, "add_children", "descendants-free-keys", "a key is held until all descendants end")
 skip_bug(kept_children, "keep", "failed-children-expire", "a workflow keeps its failed children")
 field_bug(Retry, "signals-always-reused", "a retry can discard signals", discards_signals=False)
+
+
+@planted("full-disks-end-parents", "a full disk skips no compensation", profile="full-workflows")
+def _full_disks_end_parents(stack: ExitStack) -> None:
+    replace(stack, step_space, "survives_full_cluster", constant(False))
+
+
+@bug_in(
+    urgency,
+    "is_urgent",
+    "parents-always-first",
+    "the end of a child overtakes nobody",
+    "crowded-trees",
+)
+def _parents_always_first(*_args: Any) -> bool:
+    return True
 
 
 @planted("results-count-in-full", "stored results count with a part", profile="small-quotas")
