@@ -70,7 +70,6 @@ UNSEEN = {
     "time-not-handed-over": _UNTIMED,
     "slow-leader-stays": _SLOW,
     "slow-leaders-take-turns": _SLOW,
-    "transfer-waits-for-disk": _SLOW,
     "dates-not-corrected": _UNTIMED,
     "handled-moments-missed": _UNSCHEDULED,
     "past-dates-are-delays": _UNSCHEDULED,

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.cluster.raft.disk_speed import FORGET_SECONDS
 from quorate.cluster.state_machine.tasks.commands import Cancel
-from tests.chaos.simulation.stage import Stage
+from tests.chaos.simulation.stage import Stage, engine
 
 
 @pytest.fixture
@@ -44,6 +44,17 @@ def test_a_leader_with_a_slow_disk_gives_way(stage, sync_seconds, within, caplog
     assert f"disk takes {sync_seconds * 1000:.0f} ms, but a majority needs only" in caplog.text
     stage.do("mend_disks")
     stage.verify()
+
+
+def test_the_transfer_does_not_wait_for_the_slow_disk(stage):
+    slow = stage.form()
+    other, _ = stage.others(slow)
+    slow_down(stage, 4.5, slow)
+    write(stage, other, seconds=0.25)  # The leader is now in the middle of a write.
+
+    assert engine(slow).hand_over(other.name)
+
+    assert stage.wait_leader([other], within=1.0) is other
 
 
 def test_a_client_that_waits_for_each_reply_is_enough_to_notice_it(stage):
