@@ -34,6 +34,7 @@ QUORATE = str(Path(sys.executable).with_name("quorate"))
 PYTEST = (sys.executable, "-m", "pytest", "--quiet", "-p", "no:cacheprovider")
 FOLDER = "{folder}"  # In a command, this stands for the folder of the job.
 WORKLOADS = "tests.workloads"
+EXPERIMENTS = "tests/chaos/test_experiments.py"
 SEEDS = 10**9
 SIMULATED_SEEDS = 40  # In one job.
 SOAK_MINUTES = 2
@@ -75,8 +76,9 @@ class Kind(NamedTuple):
 
 
 def faults(dice: random.Random) -> Iterator[Job]:
+    options = ("--suite=faults", f"--ignore={EXPERIMENTS}", "--numprocesses=4", "--dist=loadfile")
     while True:
-        yield _pytest(dice, "tests", "--suite=faults", "--numprocesses=4", "--dist=loadfile")
+        yield _pytest(dice, "tests", *options)
 
 
 def simulations(dice: random.Random) -> Iterator[Job]:
@@ -98,7 +100,7 @@ def soaks(dice: random.Random) -> Iterator[Job]:
 def crashes(dice: random.Random) -> Iterator[Job]:
     for name in cycle(dice.sample(sorted(CRASHES), len(CRASHES))):
         yield _pytest(
-            dice, f"tests/crash/test_{name}.py", "--suite=quick,slow,faults,search", **CRASHES[name]
+            dice, f"tests/crash/test_{name}.py", "--suite=slow,long,faults,search", **CRASHES[name]
         )
 
 
@@ -109,12 +111,12 @@ def properties(dice: random.Random) -> Iterator[Job]:
 
 
 def experiments(dice: random.Random) -> Iterator[Job]:
-    return _marked(dice, "tests/chaos/test_experiments.py")
+    return _marked(dice, "faults", EXPERIMENTS)
 
 
 def seeds(dice: random.Random) -> Iterator[Job]:
     """The tests marked `search` that no other kind runs."""
-    return _marked(dice, "--ignore=tests/chaos/test_experiments.py", "--ignore=tests/crash")
+    return _marked(dice, "search", "--ignore=tests/crash")
 
 
 KINDS = {
@@ -128,13 +130,13 @@ KINDS = {
 }
 
 
-def _marked(dice: random.Random, *where: str) -> Iterator[Job]:
-    """The tests of the suite `search` in a random order, so that short searches differ."""
-    tests = _collect("--suite=search", *where)
+def _marked(dice: random.Random, suites: str, *where: str) -> Iterator[Job]:
+    """The tests of *suites* in a random order, so that short searches differ."""
+    tests = _collect(f"--suite={suites}", *where)
     # Cases that differ only in a number are quick, so they run together.
     tests = sorted({re.sub(r"\[\d+\]$", "", test) for test in tests})
     for test in cycle(dice.sample(tests, len(tests))):
-        yield _pytest(dice, test, "--suite=search")
+        yield _pytest(dice, test, f"--suite={suites}")
 
 
 def _collect(*options: str) -> list[str]:
