@@ -362,7 +362,7 @@ def _load_plan(seed: int, settings: RunSettings, plan_file: BinaryIO | None) -> 
             raise click.UsageError(
                 f"{plan_file.name} has the unknown fault {unknown[0]!r:.200}.{_clone_advice()}"
             )
-    except (ValueError, LookupError, TypeError) as error:
+    except (ValueError, LookupError, TypeError, RecursionError) as error:
         raise click.UsageError(
             f"{plan_file.name} is not a plan that `chaos shrink` has written: {error!r:.200}"
         ) from None

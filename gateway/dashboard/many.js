@@ -99,7 +99,7 @@ async function chooseQueue(action, filter) {
 		if (!may("operate", name) || depth[filter.status] === 0) continue;
 		try {
 			const plan = await dryRun(action, { ...filter, queue: name });
-			if (plan.matching || plan.reach || plan.compensated || plan.overtaken)
+			if (plan.matching || plan.reach || plan.compensated || plan.overtaken || plan.cut_off)
 				options[name] = `${name}: ${counted(plan.matching, "task")}`;
 		} catch (problem) {
 			if (problem.status !== 403) throw problem;
@@ -149,12 +149,15 @@ export async function changeEach(action, ids) {
 /** One plan for the plain resumes of these tasks. The other ways are on each task's page. */
 async function previewOfResumes(ids) {
 	const outcomes = await Promise.allSettled(ids.map((id) => previewOf(id)));
-	const plans = outcomes.flatMap(({ value }) => value ?? []);
+	const previews = outcomes.flatMap(({ value }) => value ?? []);
+	const plans = previews.filter(({ matching }) => matching);
 	const all = (field) => [...new Set(plans.flatMap((plan) => plan[field] ?? []))];
 	return {
 		summary: `${counted(plans.length, "task")} would be resumed`,
 		matching: plans.length,
-		reason: outcomes.find(({ reason }) => reason)?.reason.message,
+		reason:
+			outcomes.find(({ reason }) => reason)?.reason.message ??
+			(plans.length < previews.length ? "a later task of its key has overtaken one" : null),
 		warning: all("warning").join(" "),
 		dependants: all("dependants"),
 		groups: [],
@@ -225,7 +228,9 @@ const combine = (all) => ({
 	done: all.reduce((count, { done }) => count + done, 0),
 });
 
-function remarks({ kind, cut_short, skipped, compensated, overtaken, unfinished, hidden }) {
+function remarks(operation) {
+	const { kind, cut_short, skipped, compensated, overtaken, cut_off, unfinished, hidden } =
+		operation;
 	const left =
 		kind === "resume"
 			? ["task that cannot go on is", "tasks that cannot go on are"]
@@ -236,6 +241,8 @@ function remarks({ kind, cut_short, skipped, compensated, overtaken, unfinished,
 		compensated &&
 			` ${counted(compensated, "workflow has compensated, and is", "workflows have compensated, and are")} left.`,
 		overtaken && ` ${counted(overtaken, "overtaken task is", "overtaken tasks are")} left.`,
+		cut_off &&
+			` ${counted(cut_off, "task was cut off, and is", "tasks were cut off, and are")} left.`,
 		unfinished &&
 			` ${counted(unfinished, "child is deleted once it has", "children are deleted once they have")} ended.`,
 		hidden && ` ${counted(hidden, "child stays", "children stay")} in other queues.`,

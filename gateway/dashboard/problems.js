@@ -171,6 +171,7 @@ async function repair(problem) {
 	const undone = total("compensated", "tasks/resume");
 	const skipped = total("skipped", "tasks/resume");
 	const overtaken = total("overtaken", "tasks/resume");
+	const cutOff = total("cut_off", "tasks/resume");
 	const dependants = new Set(previews.flatMap((request) => request.dependants ?? []));
 	const notes = new Set(previews.map(({ warning }) => warning));
 	const lines = [
@@ -182,6 +183,8 @@ async function repair(problem) {
 			`${counted(undone, "workflow has compensated, and is", "workflows have compensated, and are")} left out. To start them over, use Resume under Failures.`,
 		skipped && `${counted(skipped, "task")} cannot go on.`,
 		overtaken && `${counted(overtaken, "overtaken task is", "overtaken tasks are")} left out.`,
+		cutOff &&
+			`${counted(cutOff, "task was cut off, and is", "tasks were cut off, and are")} left out.`,
 		...notes,
 	].filter(Boolean);
 	if (!due && !resumed) return notify(lines.join(" ") || "No task matches any more.");

@@ -29,9 +29,10 @@ export function previewOf(id, { results, past, accept, ...options } = {}) {
 }
 
 /** Confirm and resume one task. The dialog begins with `about`, and with the options `chosen`. */
-export async function resume({ id }, about, chosen = {}) {
+export async function resume({ id, checkpoint, replay }, about, chosen = {}) {
 	const preview = (options) => previewOf(id, options).catch((problem) => refused(id, problem));
-	const options = await confirmResume(preview, { about }, chosen).catch(notifyFailure);
+	const scope = { about, hasCheckpoint: checkpoint != null && !replay };
+	const options = await confirmResume(preview, scope, chosen).catch(notifyFailure);
 	if (options)
 		await act(() => change("POST", `tasks/${part(id)}/resume`, options), "The task was resumed.");
 }
@@ -59,7 +60,8 @@ async function refused(id, problem) {
  */
 export async function confirmResume(preview, scope, options = {}) {
 	const plan = await preview(options);
-	if (scope.isMany && !plan.matching && !plan.groups.length && !plan.reason && !plan.overtaken) {
+	const isLeftOut = plan.reason || plan.overtaken || plan.cut_off;
+	if (scope.isMany && !plan.matching && !plan.groups.length && !isLeftOut) {
 		notify(sentence(plan.summary));
 		return null;
 	}
@@ -77,7 +79,7 @@ export async function confirmResume(preview, scope, options = {}) {
 	const kind = Object.keys(options).length > 0 ? "This" : "A plain";
 	const values = await confirmDialog({
 		question: plan.matching ? [action, where, "?"] : `${kind} resume is not possible`,
-		detail: [scope.about, describe(plan, options, scope.isMany, offer)],
+		detail: [scope.about, describe(plan, options, scope, offer)],
 		fields: scope.isPaced && plan.matching > 1 ? [PACE] : [],
 		verb: plan.matching ? action : null,
 		isDangerous: Boolean(options.from || options.alone || options.past || options.results),
@@ -87,7 +89,7 @@ export async function confirmResume(preview, scope, options = {}) {
 	return more && confirmResume(preview, scope, { ...options, ...more });
 }
 
-const describe = (plan, options, isMany, offer) => [
+const describe = (plan, options, { isMany, hasCheckpoint }, offer) => [
 	plan.refusal ? paragraph(withCommands(plan.refusal)) : h("b.reach", sentence(plan.summary)),
 	plan.warning && paragraph(plan.warning),
 	plan.groups.map((group) => [
@@ -98,8 +100,20 @@ const describe = (plan, options, isMany, offer) => [
 	!isMany && line("Children", plan.children?.map(describeChild), LISTED_MAX),
 	dependantsLine(plan.dependants),
 	plan.reason && paragraph(`Left out, for example: ${plan.reason}`),
-	plan.overtaken > 0 && offer("Take the overtaken tasks too…", () => ({ overtaken: true })),
-	options.overtaken && paragraph("Overtaken tasks run too, and may write old data over new."),
+	plan.cut_off > 0 &&
+		paragraph("A task that was cut off may have had its effect. Check it, and resume it singly."),
+	plan.overtaken > 0 &&
+		offer(isMany ? "Take the overtaken tasks too…" : "Run it anyway…", () => ({ overtaken: true })),
+	isMany &&
+		options.overtaken &&
+		paragraph("Overtaken tasks run too, and may write old data over new."),
+	hasCheckpoint &&
+		(options.from_start
+			? paragraph("Its checkpoint is discarded, so it repeats all its work.")
+			: [
+					paragraph("It goes on from its checkpoint."),
+					offer("Run it from the start…", () => ({ from_start: true })),
+				]),
 	plan.signals_advice && [
 		paragraph(plan.signals_advice),
 		offer("Keep the signals…", () => ({ signals: "keep" })),
@@ -113,8 +127,11 @@ const describe = (plan, options, isMany, offer) => [
 	options.alone && paragraph("It runs alone: its parent never learns the outcome."),
 ];
 
-/** With filters, `from` takes only workflows that have begun to compensate, and never a cancel. */
-function otherWays(entry, isMany, offer, { results, accept }) {
+/**
+ * With filters, `from` takes only workflows that have begun to compensate, and never a cancel. It
+ * offers to go past compensations only after the user has begun to settle a step.
+ */
+function otherWays(entry, isMany, offer, { results, accept, past }) {
 	const { group, forward_from: step, unfinished_compensations: unfinished } = entry;
 	if (isMany && !group) return null;
 	const selection = isMany && { group };
@@ -131,13 +148,13 @@ function otherWays(entry, isMany, offer, { results, accept }) {
 				keep_keys: true,
 				...selection,
 			})),
-		!isMany &&
+		(past || results) &&
 			mayFinish &&
 			offer(`Finish the compensation, past ${brief(entry.past_to_finish.join(", "), 60)}…`, () => ({
 				from: null,
 				past: entry.past_to_finish,
 			})),
-		!isMany &&
+		(past || results) &&
 			entry.past_from &&
 			offer(`Go forward past ${brief(entry.compensations.join(", "), 60)}…`, () => ({
 				from: entry.past_from,

@@ -100,12 +100,9 @@ def _serialize_operation(view: OperationView) -> types.Operation:
         operation["cut_short"] = True
     if view.is_cancelled:
         operation["cancelled"] = True
-    if view.skipped:
-        operation["skipped"] = view.skipped
-    if view.compensated:
-        operation["compensated"] = view.compensated
-    if view.overtaken:
-        operation["overtaken"] = view.overtaken
+    for name in ("skipped", "compensated", "overtaken", "cut_off"):
+        if count := getattr(view, name):
+            operation[name] = count
     if view.over_ms:
         operation["over"] = field_types.number(view.over_ms)
     if view.children:

@@ -95,6 +95,10 @@ _LEFT_OUT = {
         "have not compensated in that way, and are",
     ),
     "unfinished": ("has not completed that step, and is", "have not completed that step, and are"),
+    "cut_off": (
+        "with max_attempts=1 was cut off after its start, and is",
+        "with max_attempts=1 were cut off after their start, and are",
+    ),
     "overtaken": (
         "was overtaken by a later task of its ordering key, and is",
         "were overtaken by later tasks of their ordering keys, and are",
@@ -183,7 +187,7 @@ class Survey:
             self._waiting_runs.setdefault(task.run.schedule, {})[task.run.task_id] = None
             return
         self._counts[task.left_out] += 1
-        if task.left_out in (None, "compensated"):
+        if task.left_out in (None, "compensated") or task.is_overtaken:
             key = task.type, task.left_out, task.cancel, task.group or frozenset(task.causes)
             is_held = task.cancel and not self._retry.task_id  # No filter overrides a cancel.
             example = _without_other_ways(task) if is_held else task
@@ -221,6 +225,7 @@ class Survey:
             "matching": self._counts[None] + self.unexamined,
             "compensated": self._counts["compensated"],
             "overtaken": self._counts["overtaken"],
+            "cut_off": self._counts["cut_off"],
             "skipped": self._counts["skipped"],
             "reason": self._reason,
             "warning": " ".join([*self._warnings, *age]) or None,
@@ -275,13 +280,23 @@ class Survey:
                 yield f"{format_count(counts[reason], *words)} left out"
 
 
-async def survey_task(service: Service, retry: Retry, *, is_preview: bool) -> Survey:
-    """Examine a resume by id, and raise its refusal."""
+async def survey_task(
+    service: Service, retry: Retry, *, is_preview: bool, takes_overtaken: bool
+) -> Survey:
+    """Examine a resume by id, and raise its refusal. A preview only counts an overtaken task."""
     result = await service.read(PreviewResume(retry), queries.FRESH)
     task = or_404(result.value, "task", retry.task_id, {})
     survey = Survey(retry)
     if task.left_out and task.refused:
         raise of_refusal(task.refused, {})
+    if task.is_overtaken and not takes_overtaken:
+        if not is_preview:
+            raise Problem(
+                "not_retryable",
+                f"task {task.id} was overtaken by a later task of its ordering key, and may write"
+                " old data over new. To run it anyway, add --overtaken, or set `overtaken`",
+            )
+        task = task._replace(left_out="overtaken", relatives=())
     survey.add(task, await _relatives(service, task, retry, result.index, is_preview=is_preview))
     return survey
 

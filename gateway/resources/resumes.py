@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import cast
 
+from quorate.base.values.rule_versions import KEPT_CHECKPOINTS_FROM
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -74,7 +75,12 @@ ONLY_CHILDREN = Field("children", field_types.boolean, "`true`: only children ma
 OVERTAKEN = Field(
     "overtaken",
     field_types.boolean,
-    "`true`: also take the tasks that a later task of their ordering key has overtaken.",
+    "`true`: run a task even if a later task of its ordering key has overtaken it.",
+)
+FROM_START = Field(
+    "from_start",
+    field_types.boolean,
+    "`true`: discard the task's checkpoint. It is refused for a workflow.",
 )
 GROUP = Field(
     "group",
@@ -82,8 +88,9 @@ GROUP = Field(
     "With `from`: only the workflows of this `group` of a dry run.",
 )
 _AFTER_STEP = Field("from", check_step_name, "The step, as in a resume.", is_required=True)
-_QUERIED_FLAGS = [Field(flag.name, FORCE.check, flag.description) for flag in (KEEP_KEYS, ALONE)]
-OPTIONS = (FROM_STEP, KEEP_KEYS, SIGNALS, ALONE)
+_FLAGS = (ALONE, OVERTAKEN, FROM_START)
+_QUERIED_FLAGS = [Field(flag.name, FORCE.check, flag.description) for flag in (KEEP_KEYS, *_FLAGS)]
+OPTIONS = (FROM_STEP, KEEP_KEYS, SIGNALS, *_FLAGS)
 # What `_choices_of` checks, as JSON Schema.
 DISCARD_RULE: Schema = {
     "dependentSchemas": {
@@ -102,7 +109,7 @@ _BODY = BodyParser(_RESUME, lambda body: (parse(_RESUME, body.value), body.forma
 _BULK_RESUME = bulk_actions.action_shape(
     "TaskResume",
     *RETRYABLE,
-    options=(*OPTIONS, settling.ACCEPT, ONLY_CHILDREN, OVERTAKEN, GROUP, OVER),
+    options=(*OPTIONS, settling.ACCEPT, ONLY_CHILDREN, GROUP, OVER),
     only_with={"group": "from"},
     rule=DISCARD_RULE,
 )
@@ -127,7 +134,8 @@ def route_by_id(of: Resource, path: str) -> Callable[[RouteHandler[Options]], Ro
 async def resume(call: Call, task_id: str, body: Options) -> Reply[types.RetriedTask]:
     """Continue a failed, cancelled or expired task. Steps keep their keys, and children their ids.
 
-    No completed step runs again. A workflow that somebody has cancelled needs `from`.
+    No completed step runs again, and a checkpoint stays. A workflow that somebody has cancelled
+    needs `from`, and a task that was overtaken needs `overtaken`.
     """
     return await resume_one(call, task_id, body)
 
@@ -141,10 +149,13 @@ async def retry(call: Call, task_id: str, body: Options) -> Reply[types.RetriedT
 async def resume_one(call: Call, task_id: str, body: Options) -> Reply[types.RetriedTask]:
     """Resume a task. With `from`, the reply names the later signals."""
     command, service = _retry_of(task_id, *body), call.service
-    if command.visible or command.results:  # Otherwise the command checks all.
-        survey = await resume_previews.survey_task(service, command, is_preview=False)
-        if survey.is_encrypted:
-            settling.check_encrypted(command)
+    await _check_rules(call, command)
+    # The command cannot tell whether the task was overtaken, because that needs the archive.
+    survey = await resume_previews.survey_task(
+        service, command, is_preview=False, takes_overtaken=bool(body[0].get(OVERTAKEN, False))
+    )
+    if survey.is_encrypted:
+        settling.check_encrypted(command)
     if command.from_step is None:
         return cast("Reply[types.RetriedTask]", await move_task(call, command))
     later = (await service.read(GetLaterSignals(task_id, command.from_step), queries.FRESH)).value
@@ -167,7 +178,12 @@ async def get_resume_preview(
     """List the steps that a resume runs again, those that stay, and the compensations."""
     with await _as_operator(call, task_id):
         command = _retry_of(task_id, query)
-        survey = await resume_previews.survey_task(call.service, command, is_preview=True)
+        survey = await resume_previews.survey_task(
+            call.service,
+            command,
+            is_preview=True,
+            takes_overtaken=bool(query.get(OVERTAKEN, False)),
+        )
         return Reply(survey.serialize())
 
 
@@ -216,6 +232,7 @@ def _choices_of(fields: FieldValues) -> dict[str, bool]:
 def _retry_of(task_id: str, fields: FieldValues, body_format: Format | None = None) -> Retry:
     start = fields.get(FROM_STEP, None)
     command = Retry.resuming(task_id, start, caller_queues(), **_choices_of(fields))
+    command = replace(command, from_start=bool(fields.get(FROM_START, False)))
     return settling.with_options(command, fields, body_format)
 
 
@@ -236,6 +253,7 @@ def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
         may_be_alone=choices["may_be_alone"],
         accepted=fields.get(settling.ACCEPT, ()),
         takes_overtaken=fields.get(OVERTAKEN, False),
+        from_start=fields.get(FROM_START, False),
     )
 
 
@@ -266,7 +284,7 @@ async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[ty
     For cancelled or expired tasks, set `status`. With `from`, it takes only the workflows that have
     begun to compensate, or with new keys those that have finished that. They must all be of one
     `group`. Of a schedule that allows no overlap, it takes only the oldest run, and only while no
-    other is unfinished.
+    other is unfinished. It leaves out the tasks with `max_attempts=1` that were cut off.
     """
     return await _preview_or_resume(call, *request)
 
@@ -287,6 +305,7 @@ async def _preview_or_resume(
 
 async def resume_matches(call: Call, command: ActOnTasks) -> Reply[types.Started]:
     """Start the operation, for the tasks that a preview would show now."""
+    await _check_rules(call, command)
     survey = await _survey(call, command, is_preview=False)
     preview = survey.serialize()
     command = replace(
@@ -298,6 +317,11 @@ async def resume_matches(call: Call, command: ActOnTasks) -> Reply[types.Started
         excluded=tuple(survey.excluded.values()),
     )
     return await start_operation(call, command)
+
+
+async def _check_rules(call: Call, command: Retry | ActOnTasks) -> None:
+    if command.from_start:
+        await call.service.check_rules(KEPT_CHECKPOINTS_FROM, FROM_START.name)
 
 
 async def _survey(call: Call, command: ActOnTasks, *, is_preview: bool) -> resume_previews.Survey:

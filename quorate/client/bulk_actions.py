@@ -32,7 +32,8 @@ class BulkActions(Tasks):
         The operation leaves out the workflows that have compensated, and counts them in
         `compensated`. With *from_step*, it takes only those. Of a schedule that allows no overlap,
         it takes only the oldest run, and counts the others in `skipped`. For cancelled or expired
-        tasks, set *status*. For the tasks that it counts in `overtaken`, set *overtaken*.
+        tasks, set *status*. For the tasks that it counts in `overtaken`, set *overtaken*. Those in
+        `cut_off` have `max_attempts=1` and may have had their effect: resume them by their ids.
 
         Args:
             **filters: the `ResumeFilters` that a task must match, or `all=True`.

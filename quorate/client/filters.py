@@ -89,6 +89,8 @@ class ResumeOptions(TypedDict, total=False):
     keep_keys: bool  # False gives that step and all later ones new keys.
     signals: SignalChoice | None  # With new keys: "keep" reuses the later signals.
     alone: bool  # Run a child even if its parent cannot wait for it again.
+    overtaken: bool  # Run a task even if a later task of its ordering key has overtaken it.
+    from_start: bool  # Discard the task's checkpoint.
     results: Mapping[str, Any]  # By id: give these steps their results.
     past: Sequence[str]  # By id: the completed compensations that undid nothing.
     accept: Sequence[str]  # The steps whose changed inputs are accepted.
@@ -99,7 +101,6 @@ class ResumeFilters(PacedFilters, ResumeOptions, total=False):
 
     group: str  # With `from_step`: only those of this `group` of the preview.
     children: bool  # True: only children match.
-    overtaken: bool  # True: also those that a later task of their ordering key has overtaken.
 
 
 class PreviewFilters(DeletionFilters, ResumeFilters, total=False):
@@ -133,7 +134,8 @@ def as_fields(filters: Mapping[str, Any]) -> dict[str, object]:
 
 def resume_fields(options: Mapping[str, Any]) -> dict[str, object]:
     """Return the options and filters of a resume as fields of a request body."""
-    fields = as_fields(without_none({**options, "alone": options.get("alone") or None}))
+    flags = {name: options.get(name) or None for name in ("alone", "overtaken", "from_start")}
+    fields = as_fields(without_none({**options, **flags}))
     for name in ("past", "accept"):
         names: Any = fields.pop(name, ())
         fields |= {name: [names] if isinstance(names, str) else list(names)} if names else {}

@@ -182,14 +182,16 @@ class Tasks(Calls):
         keep_keys: bool = True,
         signals: SignalChoice | None = None,
         alone: bool = False,
+        overtaken: bool = False,
+        from_start: bool = False,
         results: Mapping[str, Any] | None = None,
         past: Sequence[str] = (),
         accept: Sequence[str] = (),
     ) -> types.RetriedTask:
         """Continue a failed, cancelled or expired task. Returns the task.
 
-        Steps keep their keys, and children their ids. No completed step runs again, and a workflow
-        that somebody has cancelled only finishes its cancellation.
+        A task keeps its checkpoint, steps their keys, and children their ids. No completed step
+        runs again, and a workflow that somebody has cancelled only finishes its cancellation.
 
         Args:
             task_id: the task's id.
@@ -199,6 +201,9 @@ class Tasks(Calls):
                 with new keys, so they repeat each effect that was not undone.
             signals: with new keys, "keep" reuses the signals that arrived after that step.
             alone: run a child even if its parent cannot wait for it again, and never learns of it.
+            overtaken: run the task even if a later task of its ordering key has overtaken it. It
+                may then write old data over new.
+            from_start: discard the task's checkpoint. It is refused for a workflow.
             results: give these steps their results, so that they do not run again. A process with
                 an encryption key encrypts them.
             past: go on past these completed compensations, which have undone nothing.
@@ -212,7 +217,8 @@ class Tasks(Calls):
         """
         options = {"from_step": from_step, "keep_keys": keep_keys, "signals": signals}
         settled = {"results": results, "past": past, "accept": accept}
-        fields = resume_fields({**options, **settled, "alone": alone})
+        flags = {"alone": alone, "overtaken": overtaken, "from_start": from_start}
+        fields = resume_fields({**options, **settled, **flags})
         return await self.call("resume", {"id": task_id, **fields})
 
     async def retry(self, task_id: str, **options: Unpack[ResumeOptions]) -> types.RetriedTask:

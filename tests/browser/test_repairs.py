@@ -111,7 +111,7 @@ def test_a_resume_finishes_a_cancel_and_only_starting_over_overrides_it(
     assert bank.settle() == {"reserve": 1, "charge": 1, "refund": 1}
 
     press(tab, "Resume")
-    assert offers(tab) == ["Go forward past refund#1…", "Start over with new keys…"]
+    assert offers(tab) == ["Start over with new keys…"]
     expect(dialog.locator("form button")).to_have_text(["Close"])
     take_picture(tab, "cancelled")
     dialog.get_by_role("button", name="Start over").click()

@@ -111,7 +111,7 @@ def test_a_workflow_that_starts_over_can_keep_its_signals(visit, quorate_cluster
     tab = visit(quorate_cluster.url).open(f"tasks/{handles[0].id}")
 
     tab.get_by_role("button", name="Resume").first.click()
-    assert offers(tab) == ["Go forward past refund#1…", "Start over with new keys…"]
+    assert offers(tab) == ["Start over with new keys…"]
     tab.get_by_role("button", name="Start over").click()
     tab.get_by_role("radio", name="pay#1").check()
     tab.get_by_role("button", name="Continue").click()

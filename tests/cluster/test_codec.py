@@ -173,6 +173,11 @@ WRITTEN = {
     RaiseVersion(2): "921602",
     WithRows(Tick(), (Found("a", 2, ((1, 0, b"r"),)),)): "933a910c9193a1610291930100c40172",
     ActOnFound("o", 1, None, (("a", 2),)): "953ba16f01c09192a16102",
+    ActOnTasks("o", OperationKind.RESUME, TaskFilter(), from_start=True): (
+        "dc001319a16fa6726573756d659ac0c0c0c0c0c0c0c090c0a764656661756c74c0c2c0c0c20000c0c0c29090c2"
+        "c3"
+    ),
+    Retry("a", from_start=True): "9f0ba161a764656661756c74c0c290c2c2c0c2909090c0c3",
     ActOnFound("o", 1, None, (("a", 2),), (2,)): "963ba16f01c09192a161029102",
     ActOnTasks("o", OperationKind.RESUME, TaskFilter(), takes_overtaken=True): (
         "dc001219a16fa6726573756d659ac0c0c0c0c0c0c0c090c0a764656661756c74c0c2c0c0c20000c0c0c29090c3"

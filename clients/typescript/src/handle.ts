@@ -53,6 +53,10 @@ export interface ResumeOptions extends Abortable {
 	signals?: "keep" | "discard";
 	/** Run a child even if its parent cannot wait for it again, and so never learns of it. */
 	alone?: boolean;
+	/** Run the task even if a later task of its ordering key has overtaken it. */
+	overtaken?: boolean;
+	/** Discard the task's checkpoint. This is refused for a workflow. */
+	from_start?: boolean;
 	/**
 	 * Give these steps their results, so that they do not run again. A client with an encryption key
 	 * encrypts them.
@@ -88,7 +92,7 @@ interface OutputPage {
 // A node that has lost the leader is noticed only by the next poll.
 const WAIT_SECONDS = 5;
 const RESUME_OPTIONS = [
-	...(["from", "keep_keys", "signals", "alone"] as const),
+	...(["from", "keep_keys", "signals", "alone", "overtaken", "from_start"] as const),
 	...(["results", "past", "accept", "signal"] as const),
 ];
 const NO_RESULTS: Partial<Record<Status, typeof TaskFailed>> = {
@@ -241,6 +245,8 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		if (from != null) Object.assign(body, { from, keep_keys: keep_keys ?? true });
 		if (signals != null) body.signals = signals;
 		if (alone) body.alone = alone;
+		if (members.overtaken) body.overtaken = members.overtaken;
+		if (members.from_start) body.from_start = members.from_start;
 		if (results != null) body.results = await this.#type.givenResults(results);
 		if (past != null) body.past = past;
 		if (accept != null) body.accept = accept;

@@ -222,6 +222,8 @@ def _resume(
     if isinstance(path, str):  # A `resumes.LeftOut`: the reason for leaving the task out.
         if path in ("skipped", "cancelled", "unfinished"):
             operation.skipped += 1
+        elif path == "cut_off":
+            operation.cut_off += 1
         return True
     if is_overtaken:
         operation.overtaken += 1

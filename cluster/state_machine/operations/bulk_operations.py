@@ -21,6 +21,7 @@ from quorate.base.values.rule_versions import (
     FORWARD_RESUME_FROM,
     HELD_CANCEL_FROM,
     INCIDENTS_FROM,
+    KEPT_CHECKPOINTS_FROM,
     MAINTENANCE_FROM,
     RESUME_FROM,
     SETTLING_FROM,
@@ -157,6 +158,8 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
         what, since = "this option", FORWARD_RESUME_FROM
     if command.accepted:
         what, since = "settling a step", SETTLING_FROM
+    if command.from_start:
+        what, since = "this option of a resume", KEPT_CHECKPOINTS_FROM
     if state.machine_version < since:
         return too_early(state.machine_version, what, since)
     filter_ = command.filter
@@ -185,6 +188,7 @@ def act_on_tasks(state: State, command: ActOnTasks) -> Started | Refused:
             excluded=command.excluded,
             accepted=command.accepted,
             takes_overtaken=command.takes_overtaken,
+            from_start=command.from_start,
             keeps_signals=command.keeps_signals,
         ),
     )
@@ -259,7 +263,8 @@ def _request_of(operation: Operation) -> tuple[object, ...]:
     """What must be equal if a request repeats the one that has started *operation*."""
     options = operation.keeps_keys, operation.keeps_signals, operation.over_ms, operation.from_step
     selection = operation.queue, operation.type, _digest(operation)
-    return operation.kind, selection, options, operation.accepted, operation.takes_overtaken
+    choices = operation.accepted, operation.takes_overtaken, operation.from_start
+    return operation.kind, selection, options, choices
 
 
 def _digest(operation: Operation) -> bytes | None:

@@ -90,6 +90,7 @@ class ActOnTasks(Command[Started | Refused]):
     excluded: tuple[int, ...] = field(default=(), metadata={"since": 10})
     accepted: tuple[str, ...] = field(default=(), metadata={"since": 12})  # As in `Retry`.
     takes_overtaken: bool = field(default=False, metadata={"since": 12})  # See `overtaking.py`.
+    from_start: bool = field(default=False, metadata={"since": 13})  # As in `Retry`.
 
     @property
     def needs_forward_resume(self) -> bool:

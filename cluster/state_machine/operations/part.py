@@ -32,6 +32,7 @@ _OPERATIONS = Layout(
         8: "keeps_keys",
         9: "compensated",
         11: "excluded",
+        12: "overtaken",
     },
     namespace_at=1,
 )

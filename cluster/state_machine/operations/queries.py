@@ -38,6 +38,7 @@ class OperationView(NamedTuple):
     over_ms: int = 0
     compensated: int = 0
     overtaken: int = 0
+    cut_off: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,4 +93,5 @@ def _view_of(operation: Operation) -> OperationView:
         over_ms=operation.over_ms,
         compensated=operation.compensated,
         overtaken=operation.overtaken,
+        cut_off=operation.cut_off,
     )

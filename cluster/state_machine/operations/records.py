@@ -93,6 +93,8 @@ class Operation:
     accepted: tuple[str, ...] = ()  # As in `Retry`.
     takes_overtaken: bool = False  # As in `ActOnTasks`.
     overtaken: int = 0  # How many tasks a resume has left out: see `overtaking.py`.
+    from_start: bool = False  # As in `Retry`.
+    cut_off: int = 0  # How many tasks a resume has left out: see `at_most_once.is_cut_off`.
 
     def count(self, task: Task) -> None:
         """Count a task that the operation has changed."""

@@ -22,7 +22,7 @@ from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import retries
+from quorate.cluster.state_machine.tasks import at_most_once, retries
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
@@ -39,6 +39,7 @@ LeftOut = Literal[
     "skipped",  # A resume by its id would be refused, for example for a child.
     "unselected",  # It is not among those that `from_step` and the group select.
     "unfinished",  # It has not completed a step whose inputs the resume accepts.
+    "cut_off",  # It may have had its effect, and starts at most once unless a person names it.
     "overtaken",  # See `overtaking.py`. Its callers decide this after `plan`.
     "reached",  # The resume of an ancestor takes care of it.
 ]
@@ -62,7 +63,9 @@ def retry_of(resume: Operation | ActOnTasks, task_id: str) -> Retry:
         keeps_signals=resume.keeps_signals,
         may_be_alone=resume.may_be_alone,
     )
-    return replace(retry, accepted=resume.accepted) if resume.accepted else retry
+    if resume.accepted or resume.from_start:
+        return replace(retry, accepted=resume.accepted, from_start=resume.from_start)
+    return retry
 
 
 def plan(
@@ -91,7 +94,7 @@ def plan(
         return "unfinished"
     path = retries.check(state, relatives, task, retry)
     if isinstance(path, Path):
-        return path
+        return "cut_off" if at_most_once.is_cut_off(state, task) else path
     # The retry is refused. That does not matter if the retry of an ancestor will resume the task.
     obstacle = child_retries.plan(state, relatives, task, retry.visible, may_be_alone=False)
     is_reached = is_plain and isinstance(obstacle, Obstacle) and obstacle.is_resumed

@@ -9,6 +9,7 @@ the lease is the start.
 
 If a lease ends without an outcome after the start, the task fails. A result with that lease's token
 still completes the dead letter. A failed child gets no late result, because its parent has gone on.
+Only a resume by id, of the task or of an ancestor, starts it again.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import Final
 
 from quorate.base.values.constants import CELERY_CANCELLED, CELERY_MESSAGE
 from quorate.base.values.new_task import LEFT_OUT_BITS, TaskSpec
-from quorate.base.values.rule_versions import AT_MOST_ONCE_FROM
+from quorate.base.values.rule_versions import AT_MOST_ONCE_FROM, CUT_OFF_FROM
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, is_dead_letter
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType
@@ -50,6 +51,13 @@ def error_of(why: str | None) -> str:
         f"{_CUT_OFF} ({why or 'handed back'}), and max_attempts=1 allows no second start: check "
         "whether it has had its effect before you resume it"
     )
+
+
+def is_cut_off(state: State, task: Task) -> bool:
+    """Whether *task* has ended because it was cut off, so that no resume by filters may run it."""
+    error = None if task.run is None else task.run.error
+    is_marked = task.spec.plain.is_at_most_once and state.machine_version >= CUT_OFF_FROM
+    return is_marked and task.status.is_final and (error or "").startswith(_CUT_OFF)
 
 
 def takes_late_result(task: Task, token: int) -> bool:

@@ -226,6 +226,8 @@ class Retry(Command[Accepted | Refused]):
     past: tuple[str, ...] = field(default=(), metadata={"since": 12})
     results: tuple[tuple[str, bytes], ...] = field(default=(), metadata={"since": 12})
     content_type: str | None = field(default=None, metadata={"since": 12})
+    # Whether a task without steps loses its checkpoint.
+    from_start: bool = field(default=False, metadata={"since": 13})
 
     @classmethod
     def resuming(

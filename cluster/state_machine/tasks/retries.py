@@ -12,6 +12,7 @@ from quorate.base.values.rule_versions import (
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     FORWARD_RESUME_FROM,
+    KEPT_CHECKPOINTS_FROM,
     LONGER_TIMEOUTS_FROM,
     RESUME_FROM,
     SAFE_RESUME_FROM,
@@ -88,6 +89,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return too_early(state.machine_version, "this option of a resume", FORWARD_RESUME_FROM)
     if command.settled and state.machine_version < SETTLING_FROM:
         return too_early(state.machine_version, "settling a step", SETTLING_FROM)
+    if command.from_start and state.machine_version < KEPT_CHECKPOINTS_FROM:
+        return too_early(state.machine_version, "this option of a resume", KEPT_CHECKPOINTS_FROM)
     task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -101,6 +104,12 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
 
 def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Path | Refused:
     """Decide whether *task* can be retried, apart from the quotas. This changes nothing."""
+    if command.from_start and task.spec.has_steps:
+        return Refused(
+            Refusal.NOT_RETRYABLE,
+            f"task {task.id} is a workflow, whose steps depend on its checkpoint. To start over,"
+            f" name a step: quorate resume {task.id} --from STEP --new-keys",
+        )
     if settling.is_in_place(task, command):
         return _refuse_settling(task, command) or Path([])
     if task.status not in RETRYABLE:
@@ -240,6 +249,8 @@ def _start_again(
         visible=command.visible,
         is_resume=command.is_resume,
     )
+    if command.from_start:
+        _forget_progress(state, transitions.run_of(state, task))
     for at in range(1, len(chain)):
         holds.add_children(state, chain[at - 1], [chain[at]])
     return None
@@ -285,7 +296,8 @@ def begin_anew(
 ) -> None:
     """Return an ended task to its queue, as if it had just been submitted.
 
-    A task with steps keeps its checkpoint, its output, and the steps that `step_retries` leaves.
+    It keeps its checkpoint. A task with steps also keeps its output, and the steps that
+    `step_retries` leaves.
     """
     run = transitions.run_of(state, task)
     _resume_dependants(state, task, visible)
@@ -421,10 +433,16 @@ def _forget_attempts(state: State, run: TaskRun) -> None:
     run.finished_at_ms = None
 
 
-def _forget_work(state: State, task: Task, run: TaskRun) -> None:
+def _forget_progress(state: State, run: TaskRun) -> None:
+    """The checkpoint is a part of the progress, which only gateways and workers decode."""
     state.bytes_used -= sizes.blob_bytes(run.progress)
     state.disk.bytes_used -= payloads.stored_size(run.progress)
     run.progress = run.progress_content_type = None
+
+
+def _forget_work(state: State, task: Task, run: TaskRun) -> None:
+    if state.machine_version < KEPT_CHECKPOINTS_FROM:
+        _forget_progress(state, run)
     state.bytes_used -= sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
     state.disk.bytes_used -= disk_use.stream_bytes(run.output) + disk_use.stream_bytes(run.logs)
     run.output = run.logs = None

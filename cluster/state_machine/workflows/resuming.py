@@ -57,7 +57,7 @@ from quorate.cluster.state_machine.records.steps import (
 )
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import cancellation, leases, transitions
+from quorate.cluster.state_machine.tasks import at_most_once, cancellation, leases, transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.commands import NewStep
 from quorate.cluster.state_machine.workflows.steps import (
@@ -76,6 +76,7 @@ RESUMED_MAX: Final = 500  # For one command. That takes about as long as adding 
 _REPEATS: Final = "; `anew` would repeat "
 _HIDDEN: Final = "is in a queue that the retry's token may not use: retry with another token"
 _GONE: Final = "is gone"
+_CUT_OFF: Final = "was cut off after its start, and may have had its effect"
 _HIDES_CANCEL: Final = (
     "is gone, and somebody had cancelled a descendant of it. To run both again, with new step keys"
 )
@@ -140,6 +141,8 @@ def plan(
         elif is_safe and child is None and _hides_cancel(task_steps, earlier):
             advice = f"`quorate resume {task.id} --from {new.name} --new-keys`"
             result.stops.append(Stop(new, earlier.task_id, f"{_HIDES_CANCEL}: {advice}"))
+        elif is_safe and not task_steps.reruns_gone and _is_cut_off(state, child):
+            result.stops.append(Stop(new, earlier.task_id, _CUT_OFF))
         elif is_safe:
             _plan_safely(result, new, submitted, earlier, child, reruns_gone=task_steps.reruns_gone)
         elif not ((visible and not earlier.stake) or _starts_anew(earlier, anew)):
@@ -147,6 +150,12 @@ def plan(
     if result.stops and state.machine_version < CHILD_RETRIES_FROM:
         return result  # These rules start no sibling beside a stop, so no quota is needed.
     return _refusal(state, task, list(filter(None, result.resumed.values()))) or result
+
+
+def _is_cut_off(state: State, child: Task | None) -> bool:
+    if child is None or not resumable_children.can_resume(child):
+        return False
+    return at_most_once.is_cut_off(state, child)
 
 
 def _hides_cancel(task_steps: Steps, earlier: Resumable) -> bool:
@@ -427,7 +436,7 @@ def _warning(stops: list[Stop]) -> str:
 
 def _advice(root: Task, stopped: Stop) -> str:
     child = stopped.task_id
-    if stopped.reason == _GONE:
+    if stopped.reason in (_GONE, _CUT_OFF):
         return f"To run it again from its start, under its old id: quorate resume {root.id}"
     if stopped.reason == _COMPENSATED:
         return f"To see how it can start over: quorate resume {child} --dry-run"

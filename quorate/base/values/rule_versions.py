@@ -385,3 +385,7 @@ OWING_CHILDREN_FROM: Final = 12
 
 # Workflows can have the sixth version of replays.
 SIXTH_REPLAY_FROM: Final = 13
+# A resumed task keeps its checkpoint, unless the resume says otherwise (`tasks/retries.py`).
+KEPT_CHECKPOINTS_FROM: Final = 13
+# Only a resume by id starts a task again that was cut off (`tasks/at_most_once.py`).
+CUT_OFF_FROM: Final = 13

@@ -202,6 +202,8 @@ async def follow_operation(
         )
     if overtaken := operation.get("overtaken"):
         echo(f"{number_of_tasks(overtaken)} left: overtaken by a later task of the key", err=True)
+    if cut_off := operation.get("cut_off"):
+        echo(f"{number_of_tasks(cut_off)} left: cut off, with max_attempts=1", err=True)
     if hidden := operation.get("hidden"):
         echo(f"{number_of_tasks(hidden)} left: children in queues that the token lacks", err=True)
     if operation.get("cancelled"):

@@ -125,8 +125,8 @@ def share(text: str) -> tuple[str, int]:
     return named_number(text) if "=" in text else (text, 1)
 
 
-def json_value(data: str | None) -> Any:
-    """Read the argument JSON. If it is left out, the value is None."""
+def json_value(data: str | None, name: str = "JSON") -> Any:
+    """Read an argument in JSON. If it is left out, the value is None."""
     if data is None:
         return None
     try:
@@ -136,7 +136,7 @@ def json_value(data: str | None) -> Any:
         quoted = json.dumps(data[:200], ensure_ascii=False)
         hint = f"; a string needs its own quotes: {quoted!r}" if data[:1].isalnum() else ""
         hint += "" if '"' in data else LOST_QUOTES_HINT
-        raise click.BadParameter(f"{error}{hint}", param_hint="JSON") from None
+        raise click.BadParameter(f"{error}{hint}", param_hint=name) from None
 
 
 def option(*names: str, variable: str, **settings: Any) -> Callable[[F], F]:

@@ -36,12 +36,19 @@ from quorate.client.client import Client
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
-_FLAGS = ("children", "overtaken", "alone")
+_FLAGS = ("children", "overtaken", "alone", "from_start")
 _OPTIONS = ("from_step", "signals", "group", *_FLAGS, "results", "past", "accept")
-_OF_FILTERS = ("--children", "--overtaken")
 _OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}
 _CHILD_COLUMNS = ("id", "type", "status", "action", "step")
 _CHILDREN_MAX = 20
+_CUT_OFF = (
+    "Check whether each task that was cut off has had its effect, and resume it by its ID if not."
+    " To list them: quorate tasks --status failed --text 'cut off after its start'"
+)
+_WHICH_PAST = (
+    "Give --past once for each compensation that you have checked. If one has undone a payment, the"
+    " work is done unpaid."
+)
 _WHICH_STEP = (
     "For STEP, name the first step that the compensations have undone, or an earlier one that made"
     " any undone step's key. A key from your own data never changes, so for that, submit a task"
@@ -81,8 +88,13 @@ _WHICH_STEP = (
 @click.option(
     "--overtaken",
     is_flag=True,
-    help="With filters: also take the tasks that a later task of their ordering key has overtaken. "
-    "They may write old data over new.",
+    help="Run a task even if a later task of its ordering key has overtaken it. It may write old "
+    "data over new.",
+)
+@click.option(
+    "--from-start",
+    is_flag=True,
+    help="Discard the task's checkpoint. For a workflow, use --from and --new-keys instead.",
 )
 @click.option(
     "--group",
@@ -100,11 +112,12 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: A
     """Continue the tasks with the given IDs, or all failed tasks that match the filters.
 
     Failed steps and children run again with their old step keys, and so do the tasks that the
-    failure has cancelled. No completed step runs again. A workflow that somebody has cancelled only
-    finishes its cancellation, unless you give its ID and --from.
+    failure has cancelled. No completed step runs again, and a task goes on from its checkpoint. A
+    workflow that somebody has cancelled only finishes its cancellation, unless you give its ID and
+    --from. A task that a later task of its ordering key has overtaken needs --overtaken.
 
-    Filters leave out the workflows that have compensated, and the tasks that a later task of their
-    ordering key has overtaken. They take cancelled or expired tasks only with --status. Of a
+    Filters leave out the workflows that have compensated, and the tasks with max_attempts=1 that
+    were cut off after their start. They take cancelled or expired tasks only with --status. Of a
     schedule that allows no overlap, they take only the oldest failed run.
     """
     filters = options["filters"]
@@ -118,9 +131,8 @@ def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: A
         raise click.UsageError("--group requires --from, and filters or --all")
     if options["signals"] == "discard" and options["keep_keys"]:
         raise click.UsageError("--signals discard requires --new-keys")
-    for flag in ("children", "overtaken"):
-        if options[flag] and task_ids:
-            raise click.UsageError(f"--{flag} requires filters or --all")
+    if options["children"] and task_ids:
+        raise click.UsageError("--children requires filters or --all")
     if options["alone"] and not (task_ids or options["children"] or "parent" in filters):
         raise click.UsageError("--alone requires IDs, --parent or --children")
     settling.check_usage(task_ids, options)
@@ -147,9 +159,9 @@ class _Resume:
         self._selection = as_arguments(filters) or (["--all"] if options["all"] else [])
         self._options: Any = {key: options[key] for key in _OPTIONS if options[key]}
         self._options["keep_keys"] = options["keep_keys"]
-        self._flags = [f"--{flag}" for flag in _FLAGS if options[flag]]
+        self._flags = [f"--{flag.replace('_', '-')}" for flag in _FLAGS if options[flag]]
         self._flags += settling.as_arguments(options)
-        self._flags_by_id = [flag for flag in self._flags if flag not in _OF_FILTERS]
+        self._flags_by_id = [flag for flag in self._flags if flag != "--children"]
         self._pace = pace
         self._is_dry = options["dry_run"]
         self._wants_json = options["wants_json"]
@@ -189,7 +201,8 @@ class _Resume:
     async def _resume_one(self, client: Client, task_id: str) -> Row:
         preview = await client.resume_preview(task_id, **self._options)
         details = [preview["warning"], preview["children"], preview["dependants"]]
-        if self._is_dry or any(details) or any(map(_rows, preview["groups"])):
+        has_details = any(details) or any(map(_rows, preview["groups"]))
+        if self._is_dry or (has_details and preview["matching"]):
             self._show(preview, [task_id])
         if self._is_dry:
             return preview
@@ -208,12 +221,16 @@ class _Resume:
         if self._is_dry and self._wants_json:
             echo(as_json(preview))
             return
-        lines = [preview["summary"]]
+        is_question = self._asks and (self._selection or preview["warning"])
+        summary = preview["summary"]
+        lines = [summary if self._is_dry or is_question else summary.replace("would be", "will be")]
         for group in preview["groups"]:
             lines += ["", *_group_lines(group)]
             lines += self._commands(selection, group, is_refused=is_refused)
         if preview["other_groups"]:
             lines += ["", f"{preview['other_groups']:,} more groups are not shown: add a filter."]
+        if any(line.endswith("--past COMPENSATION") for line in lines):
+            lines += ["", _WHICH_PAST]
         if any("--from STEP" in line for line in lines):
             lines += ["", _WHICH_STEP]
         if children := preview["children"][:_CHILDREN_MAX]:
@@ -223,6 +240,8 @@ class _Resume:
         if preview.get("overtaken"):
             command = advised_resume(*selection, *self._flags, "--overtaken")
             lines += ["", f"To run the overtaken tasks too, AFTER the later ones: {command}"]
+        if preview.get("cut_off"):
+            lines += ["", _CUT_OFF]
         for text in filter(None, (preview["warning"], preview["signals_advice"])):
             lines += ["", text]
         for runs in preview["waiting_runs"]:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 import click
 
 from quorate.cli.commands.filters import advised_resume
+from quorate.cli.commands.options import json_value
 from quorate.protocol import types
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -21,12 +21,7 @@ def _read_results(
     for step, text in pairs:
         if step in results:
             raise click.BadParameter(f"{step} has two results")
-        try:
-            results[step] = json.loads(text)
-        except ValueError:
-            raise click.BadParameter(
-                f"the result of {step} must be JSON, such as true, null or '\"a text\"'"
-            ) from None
+        results[step] = json_value(text, f"the result of {step}")
     return results
 
 
@@ -78,15 +73,14 @@ def as_arguments(given: dict[str, Any]) -> Iterator[str]:
 
 
 def ways_past(group: types.ResumeGroup, flags: list[str], to: str) -> Iterator[str]:
-    """The commands that go past compensations. They take one id, so they have the example's."""
+    """The commands that go past compensations. They take one id, so they have the example's.
+
+    They name no compensation, because only the user knows which one has undone nothing.
+    """
     words, each = [group["example"], *flags], ", for each id" * (group["count"] > 1)
-    if later := group.get("past_to_finish"):
-        command = advised_resume(*words, *_past(later))
+    if group.get("past_to_finish"):
+        command = advised_resume(*words, "--past", "COMPENSATION")
         yield f"  To repeat the failed compensation{each}, if later ones undid nothing: {command}"
     if step := group.get("past_from"):
-        command = advised_resume(*words, "--from", step, *_past(group["compensations"]))
+        command = advised_resume(*words, "--from", step, "--past", "COMPENSATION")
         yield f"  {to} go forward instead{each}, if no compensation has undone anything: {command}"
-
-
-def _past(names: list[str]) -> list[str]:
-    return [word for name in names for word in ("--past", name)]

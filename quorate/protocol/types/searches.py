@@ -112,6 +112,9 @@ class Operation(TypedDict):
     overtaken: NotRequired[
         Annotated[Count, "For a resume: the tasks that it left out, as they were overtaken."]
     ]
+    cut_off: NotRequired[
+        Annotated[Count, "For a resume: the tasks that it left out, as they were cut off."]
+    ]
     over: NotRequired[Annotated[Seconds, "Set if it has a pace: the time for all its tasks."]]
     children: NotRequired[Annotated[Count, "For a deletion: how many of `done` were children."]]
     unfinished: NotRequired[
@@ -244,6 +247,9 @@ class ResumePreview(TypedDict):
     matching: Annotated[Count, "How many tasks would be resumed. Above 20,000, at most so many."]
     compensated: Annotated[Count, "How many are left out, because they have compensated."]
     overtaken: Annotated[Count, "How many are left out, because they were overtaken."]
+    cut_off: Annotated[
+        Count, "How many are left out, because they have `max_attempts=1`, and were cut off."
+    ]
     skipped: Annotated[Count, "How many others are left out, because a resume by id is refused."]
     reason: Annotated[str | None, "That refusal, for the first of `skipped`."]
     warning: Annotated[str | None, "What to check first."]

@@ -21,6 +21,7 @@ from quorate import (
 )
 from quorate.cluster.state_machine.read_only.searches import resume_preview
 from quorate.gateway.resources import resume_previews
+from quorate.protocol.wire.ids import new_id
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -128,7 +129,7 @@ def test_an_id_that_has_compensated_needs_a_step_and_stops_no_other(shop, run):
 
     assert "finishes that, and does not go forward" in done.stderr
     assert commands_in(done.stderr) == [
-        f"quorate resume {undone.id} --from 'ship#1' --past 'refund#1'",
+        f"quorate resume {undone.id} --from 'ship#1' --past COMPENSATION",
         f"quorate resume {undone.id} --from STEP --new-keys",
     ]
     assert shop.statuses(handles) == ["failed", "completed"]
@@ -316,7 +317,8 @@ def test_the_other_failed_runs_of_a_schedule_are_listed(quorate_cluster, run):
     assert run(f"quorate resume {ids[2]}").stdout == f"{ids[2]}  pending\n"
 
 
-def test_an_old_address_is_not_written_over_a_new_one(quorate_cluster, run):
+@pytest.mark.parametrize("by_id", [True, False])
+def test_an_old_address_is_not_written_over_a_new_one(quorate_cluster, run, by_id):
     broken, written = {"old"}, []
 
     @task("move", max_attempts=1)
@@ -335,8 +337,78 @@ def test_an_old_address_is_not_written_over_a_new_one(quorate_cluster, run):
     assert (done.stdout, written) == ("0 tasks resumed\n", ["new"])
     assert "1 was overtaken by a later task of its ordering key, and is left out" in done.stderr
     assert "1 task left: overtaken" in done.stderr
-    assert "may write old data over new" in run(f"quorate resume {old.id} --dry-run").stdout
-    assert run(commands_in(done.stderr)[0]).stdout == "1 task resumed\n"
+    with pytest.raises(RequestRefused, match="may write old data over new"):
+        old.resume()
+    refused = run(f"quorate resume {old.id}")
+    assert (refused.returncode, "add --overtaken" in refused.stderr) == (1, True)
+    (command,) = commands_in(run(f"quorate resume {old.id} --dry-run").stdout)
+    assert command == f"quorate resume {old.id} --overtaken"
+    assert "may write old data over new" in run(f"{command} --dry-run").stdout
+    assert run(command if by_id else commands_in(done.stderr)[0]).returncode == 0
+    quorate_cluster.run_until_idle()
+    assert written == ["new", "old"]
+
+
+@pytest.mark.parametrize("by_id", [True, False])
+@pytest.mark.parametrize(("option", "start"), [("", 5), ("--from-start", None)])
+def test_a_resumed_task_goes_on_from_its_checkpoint(quorate_cluster, run, by_id, option, start):
+    starts = []
+
+    @task("export", max_attempts=1)
+    def export(context: Context) -> None:
+        starts.append(context.last_checkpoint)
+        context.checkpoint(5)
+        assert len(starts) > 1
+
+    handle = export.submit()
+    quorate_cluster.serve(export)
+    quorate_cluster.run_until_idle(raise_failures=False)
+
+    assert run(f"quorate resume {handle.id if by_id else '--all'} {option}").returncode == 0
+    quorate_cluster.run_until_idle()
+
+    assert starts == [None, start]
+
+
+@pytest.mark.usefixtures("quorate_cluster")
+def test_filters_do_not_send_a_mail_again_that_was_cut_off(run):
+    client, worker = BlockingClient(), {"id": new_id()}
+    handle = client.submit("mail", max_attempts=1)
+    client.call("register", {**worker, "types": ["mail"]})
+    assert client.call("lease", worker)["tasks"]
+    client.call("leave", worker)
+
+    done = run("quorate resume --all --yes")
+
+    assert (done.stdout, handle.status()) == ("0 tasks resumed\n", "failed")
+    assert "1 with max_attempts=1 was cut off after its start, and is left out" in done.stderr
+    assert "1 task left: cut off" in done.stderr
+    assert handle.id in run(re.search("quorate tasks .*", done.stderr)[0]).stdout
+    assert handle.resume()["status"] == "pending"
+
+
+def test_a_real_resume_does_not_read_like_a_dry_run(shop, run):
+    (handle,) = shop.fail([])
+
+    done = run(f"quorate resume {handle.id} --result ship null")
+
+    assert done.stderr.startswith("1 task will be resumed\n")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "resume ID --result ship",
+        "submit mail",
+        "signal ID go",
+        "store put bucket key",
+        "publish topic",
+    ],
+)
+def test_deeply_nested_json_is_a_usage_error(run, command):
+    done = run(f"quorate {command} {'[' * 50_000}{']' * 50_000}")
+
+    assert (done.returncode, "nested" in done.stderr) == (2, True), done.stderr[:500]
 
 
 def test_a_preview_only_counts_the_tasks_beyond_its_limit(quorate_cluster, run, monkeypatch):
@@ -352,6 +424,6 @@ def test_a_preview_only_counts_the_tasks_beyond_its_limit(quorate_cluster, run, 
     done = run("quorate resume --all")
 
     assert done.stderr.startswith(
-        "up to 5 tasks would be resumed; this preview has not examined the newest 3\n"
+        "up to 5 tasks will be resumed; this preview has not examined the newest 3\n"
     )
     assert done.stdout == "5 tasks resumed\n"

@@ -377,7 +377,8 @@ class Rules(Suspects):
         task.forget_losses()
         task.unstarted_by = []
         task.is_to_cancel = False
-        task.progress = (None, None)
+        if self.version < 13:
+            task.progress = (None, None)
         task.sent = {}
         task.worker_id = task.error = task.started_ms = task.finished_ms = None
         if task.spec.policy.ttl_ms is not None:

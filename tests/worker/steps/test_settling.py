@@ -82,7 +82,7 @@ def test_an_order_goes_past_an_alert_and_is_charged_once(shop):
 
     refusal = shop.run("resume", handle.id, "--from", "charge").stderr
     advised = re.search(r"has undone anything: quorate (.*?)\. To start over", refusal)[1]
-    done = shop.run(*shlex.split(advised))
+    done = shop.run(*shlex.split(advised.replace("COMPENSATION", "flag")))
 
     assert "AS IF THESE COMPENSATIONS HAD UNDONE NOTHING" in done.stderr
     assert (shop.effects, handle.status()) == ("charge flag ship", "completed")
@@ -123,7 +123,7 @@ def test_a_refund_that_failed_before_an_alert_keeps_its_key_and_the_cancel(shop,
     advised = re.search(
         r"undid nothing: quorate (.*?)( \(\w+\))?$", done.stdout + done.stderr, re.MULTILINE
     )
-    shop.run(*shlex.split(advised[1].replace("JSON", "null")))
+    shop.run(*shlex.split(advised[1].replace("JSON", "null").replace("COMPENSATION", "flag")))
 
     assert (shop.effects, shop.status(handle)) == ("charge refund flag", "cancelled")
 
@@ -136,7 +136,7 @@ def test_the_preview_gives_both_ways_with_their_conditions(shop):
     command = f"quorate resume {handle.id} --from"
     condition = "if no compensation has undone anything"
     assert [line.strip() for line in lines if command in line] == [
-        f"To go forward instead, {condition}: {command} 'charge#1' --past 'flag#1'",
+        f"To go forward instead, {condition}: {command} 'charge#1' --past COMPENSATION",
         f"To start over, if the work is still wanted: {command} STEP --new-keys",
     ]
 
@@ -146,7 +146,7 @@ def test_a_result_is_given_only_together_with_going_forward_past_the_alert(shop)
     shop.broken = {"charge"}
 
     refusal = shop.run("resume", handle.id, "--result", "charge", '"ch_1"').stderr
-    shop.follow(refusal, JSON='"ch_1"')
+    shop.follow(refusal, JSON='"ch_1"', COMPENSATION="flag")
 
     assert (shop.effects, handle.result()) == ("charge flag ship", "ch_1")
 

@@ -320,6 +320,8 @@ class QueuePromises:
             for task_id, seen in self._tasks.items():
                 if (spares_children or has_overtaken) and self._is_child(task_id):
                     continue
+                if record is not None and record.cut_off and seen.spec.is_at_most_once:
+                    continue
                 if has_overtaken and seen.key is not None:
                     continue  # The later task of its key may have gone since.
                 if seen.has_steps and seen.status in WAITING and begun.removes:

@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import retries
+from quorate.cluster.state_machine.tasks import at_most_once, retries
 from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
@@ -114,7 +114,7 @@ class Candidate(NamedTuple):
     number: int  # See `Task.number`.
     age_ms: int  # How long ago the keys that it uses again may have been used first.
     settled: Settled
-    is_overtaken: bool = False  # Only for a resume by id, which takes such a task.
+    is_overtaken: bool = False  # Only for a resume by id, which the gateway then may refuse.
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,7 +220,7 @@ def list_relatives(state: State, query: ListRelatives) -> FoundRelatives:
             found.append(one._replace(status="hidden"))
         else:
             examined += len((steps_of(task) or Steps(0)).by_name)
-            found.append(_described(one, task))
+            found.append(_described(state, one, task))
             pending += reversed(list(_below(found[-1], task)))
     return FoundRelatives(tuple(found), tuple(reversed(pending)))
 
@@ -353,8 +353,10 @@ def _relatives(
         yield Relative(dependant, task.id, None, "resume")
 
 
-def _described(one: Relative, task: Task) -> Relative:
+def _described(state: State, one: Relative, task: Task) -> Relative:
     goes_on = one.step is None or resumable_children.can_resume(task) or not task.status.is_final
+    if one.action == "resume" and goes_on and at_most_once.is_cut_off(state, task):
+        one = one._replace(action="rerun")
     return one._replace(
         action="stay" if one.action == "resume" and not goes_on else one.action,
         status=task.status,

@@ -159,9 +159,8 @@ def past_to_finish(task: Task) -> list[Step]:
 
 
 def passing_command(task: Task, past: list[Step], options: str = "") -> str:
-    """The command that goes past these compensations."""
-    names = "".join([f" --past {as_word(step.name)}" for step in past])
-    return f"quorate resume {task.id}{options}{names}"
+    """The command that goes past compensations. The user must check each one, and name it."""
+    return f"quorate resume {task.id}{options}{' --past COMPENSATION' * bool(past)}"
 
 
 def as_word(name: str) -> str:

@@ -43,11 +43,6 @@ _CHARGES = ("do", "child", "addressed", "listed", "payout")
 _printed = ContextVar("printed")
 
 
-def _justified(text):
-    """The commands that *text* advises. The clerk knows that only flags undo nothing."""
-    return [each for each in _ADVICE.findall(text) if not re.search("--past (?!'?flag)", each)]
-
-
 class _Screen(io.TextIOBase):
     """Gives each clerk the output of its own command."""
 
@@ -268,7 +263,8 @@ class Clerk(Operator):
             return False
         options = " ".join(f"--result {shlex.quote(name)} '\"given\"'" for name in keys)
         calls, said = len(self.ledger.calls), await self._obey(f"resume {task_id} {options}")
-        for advised in _justified(said)[:1] if minds_refunds and "go forward too" in said else ():
+        goes_forward = minds_refunds and "go forward too" in said
+        for advised in (await self._justified(said))[:1] if goes_forward else ():
             said = await self._obey(f"{advised.partition(' --result')[0]} {options}")
         if has_given := "get their results" in said and "(not_retryable)" not in said:
             self.ledger.forgotten |= dict.fromkeys(keys.values(), calls)
@@ -303,7 +299,7 @@ class Clerk(Operator):
     async def _relent(self):
         """The customer wants the work after all. Return whether the advice for that was taken."""
         cancelled_after, self.ledger.cancelled_after = self.ledger.cancelled_after, None
-        for command in _justified(await self._type(f"resume {self.task_id}"))[:1]:
+        for command in (await self._justified(await self._type(f"resume {self.task_id}")))[:1]:
             await self._obey(command)
         if await self._handle.status() == "cancelled":
             self.ledger.cancelled_after = cancelled_after
@@ -315,15 +311,15 @@ class Clerk(Operator):
         some = self._dice.choice(failed)
         source = self._dice.choice([None, f"retry {some} --dry-run"])
         said = await self._type(source) if source else self.ledger.endings[-1].error
-        for command in _justified(said)[:1]:
+        for command in (await self._justified(said))[:1]:
             yield command
         for command in await self._commands_for_rows():
             yield command
-        for command in _justified(self.ledger.endings[-1].error):
+        for command in await self._justified(self.ledger.endings[-1].error):
             yield command
         yield f"resume {self.task_id}"
         for task_id in self._uncompleted():
-            for command in _justified(await self._type(f"resume {task_id} --dry-run")):
+            for command in await self._justified(await self._type(f"resume {task_id} --dry-run")):
                 if "--alone" not in command:
                     yield command
         for task_id in failed:
@@ -388,6 +384,27 @@ class Clerk(Operator):
         sagas = [found[1] for name in names if (found := re.search(r"undo_(saga\d+_)", name))]
         return next((name for name in names if any(f"do_{e}" in name for e in sagas)), None)
 
+    async def _justified(self, text):
+        """The commands that *text* advises. The clerk knows that only flags undo nothing."""
+        commands = []
+        for command in _ADVICE.findall(text):
+            names = await self._to_pass(command) if "COMPENSATION" in command else []
+            if all(name.startswith("flag") for name in names):
+                commands.append(command.replace("COMPENSATION", " --past ".join(names)))
+        return commands
+
+    async def _to_pass(self, command):
+        """The completed compensations. Without `--from`, only those after the last failed one."""
+        names = []
+        for step in await self._client.steps(re.search(r"[-\w]{36}", command)[0]):
+            if step.get("compensates") in (None, "cleanup") or step["kind"] == "sleep":
+                continue
+            if step["status"] != "completed" and " --from " not in command:
+                names = []
+            elif step["status"] == "completed" and not step["name"].startswith("begun:"):
+                names.append(step["name"])
+        return names
+
     async def _obey(self, command):
         """Type *command*, unless its preview warns of harm. If it is refused, take that advice."""
         task_id = re.search(r"[-\w]{36}", command)[0]
@@ -404,7 +421,7 @@ class Clerk(Operator):
             self._counts[f"clerk: {option}"] += 1
         said = await self._type(command)
         if "(not_retryable)" in said and not re.search("--from|--result|--past", command):
-            for further in _justified(said)[:1]:
+            for further in (await self._justified(said))[:1]:
                 await self._obey(further)
         return said
 
