@@ -42,8 +42,21 @@ _HEADERS = re.compile(r"(<CIMultiDict(?:Proxy)?\()(?:.*?(?=\)>)|.*)")
 _REFUSED_HEADER = re.compile(
     r"(header (?:name|value)(?: surrounded by whitespace)?:? (?=b?\\*['\"])|Header part (?=\()).*"
 )
+# The `repr` of such an error has the whole text, such as a header that is not in Latin-1.
+_UNCODED_TEXT = re.compile(r"(Unicode(?:En|De)codeError\(\\*'[\w-]+\\*', ).*")
+# If a password has a character that needs escaping, the parser of its URL quotes a part of it: as
+# an invalid token, or as the port, the host or a parameter. These are libpq's and urllib's.
+_MISREAD_URL = re.compile(
+    r"((?:percent-encoded (?:token|value):|in URI:|URI query parameter:|unexpected spaces found in"
+    r"|invalid port number:|Port could not be cast to integer value as|=\\*\" after"
+    r"|invalid connection option(?= \S{0,99}://)|invalid integer value(?=.{0,300}\"port)"
+    r"|(?:resolve host|host name)(?= \S{0,300}@)) )(?=\\*['\"]).*"
+)
 _IN_URLS = (
-    re.compile(r"(://[^\s/:'\"]*:)[^\s/\"]+(?=@)"),  # postgres://user:password@host
+    # postgres://user:password@host. In HTTP, a number and a slash are a port and a path instead.
+    re.compile(r"(://(?<!http://)(?<!https://)[^\s/:'\"[]*:)[^\s\"]{1,300}(?=@)"),
+    re.compile(r"(https?://[^\s/:'\"[]*:)(?!\d+\b)[^\s\"]{1,300}(?=@)"),
+    re.compile(r"(://[^\s/:'\"]*:)[^\s/\"]+(?=@)"),  # Without a slash, at any length.
     re.compile(r"(https?://)[^\s/:@?'\"]+(?=:?@)"),  # https://token@host
     re.compile(  # Also auth[token], and a URL that is the value of another parameter.
         r"((?:[?&#]|%3F|%26)[][\w.%;-]{0,80}(?:token|key|secret|password|passwd|pwd|signature|sig"
@@ -118,6 +131,10 @@ class RunSecrets:
             text = _HEADERS.sub(rf"\1{MASK}", text)
         if "eader " in text:
             text = _REFUSED_HEADER.sub(rf"\1{MASK}", text)
+        if "codeError(" in text:
+            text = _UNCODED_TEXT.sub(rf"\1{MASK}", text)
+        if "'" in text or '"' in text:
+            text = _MISREAD_URL.sub(rf"\1{MASK}", text)
         if self._known is not None:
             known = [run._known for run in (self, *self._reported) if run._known is not None]
             text = _masked(text, (span for texts in known for span in texts.spans(text)))

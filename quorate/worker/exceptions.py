@@ -172,6 +172,8 @@ def _public_attributes(error: BaseException) -> Iterator[tuple[str, Any]]:
         for name, member in vars(kind).items()
         if isinstance(member, MemberDescriptorType)
     }
+    if isinstance(error, UnicodeError):
+        slots.pop("object", None)  # The whole text, which may be a header with a key.
     for name, value in (slots | vars(error)).items():
         if 0 < len(name) <= NAME_CHARACTERS_MAX and not name.startswith("_"):
             yield encodable(name), value

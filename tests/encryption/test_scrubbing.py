@@ -7,14 +7,17 @@ import traceback
 import tracemalloc
 import urllib.request
 from itertools import product
-from urllib.parse import quote_plus
+from urllib.parse import quote_plus, urlsplit
 
 import httpx
+import psycopg
+import psycopg2
 import pytest
 import requests
 
 from quorate import Encrypted, Retry, middleware, scrubber, task
 from quorate.conversion.scrubbing import REPORTED_BYTES_MIN, RunSecrets, scrubbed
+from quorate.worker.exceptions import describe
 from tests.encryption import bank
 from tests.encryption.judge import MARKER, shows
 
@@ -28,6 +31,11 @@ LONG = "".join(f"{number}x" for number in range(300))
     ("text", "expected"),
     [
         ("postgres://app:p@ss@db:5432/shop", "postgres://app:***@db:5432/shop"),
+        ("postgres://app:12/a/b@db:5432/shop", "postgres://app:***@db:5432/shop"),
+        ("'https://ada:a/b@example.com/c'", "'https://ada:***@example.com/c'"),
+        ('invalid integer value "ten" for connection option "connect_timeout"', None),
+        ("failed to resolve host 'db': Name or service not known", None),
+        ("failed to resolve host 'ss@db': Name or service not known", "failed to resolve host ***"),
         ("redis://:secret@cache", "redis://:***@cache"),
         ("'https://abc@example.com/a'", "'https://***@example.com/a'"),
         ("url: /v1?page=2&api_key=abc&q=1 failed", "url: /v1?page=2&api_key=***&q=1 failed"),
@@ -46,6 +54,12 @@ def test_requests_lose_their_passwords_tokens_and_headers(text, expected):
     assert scrubbed(text) == (expected or text)
 
 
+def shown_of(error):
+    """What the cluster stores of *error*, and what a log may show."""
+    texts = [*traceback.format_exception(error), repr(error), repr(repr(error))]
+    return repr(describe(error)) + "".join(map(scrubbed, texts))
+
+
 def with_urllib(url, headers):
     urllib.request.urlopen(urllib.request.Request(url, headers=headers))  # noqa: S310
 
@@ -54,18 +68,46 @@ def with_urllib(url, headers):
     ("get", "value"),
     [
         *product([httpx.get, requests.get, with_urllib], ["Bearer hunter2\n", "'\"\r\nhunter2"]),
+        *product([httpx.get, requests.get, with_urllib], ["Bearer hunter2€"]),
         (requests.get, ("hunter2",)),
     ],
 )
 def test_a_header_that_a_library_refuses_is_masked(get, value):
     with socket.create_server(("127.0.0.1", 0)) as server:
         url = "http://{}:{}".format(*server.getsockname())
-        with pytest.raises(Exception, match="hunter2") as raised:
+        with pytest.raises(Exception, check=lambda error: "hunter2" in repr(error)) as raised:
             get(url, headers={"Authorization": value})
 
-    shown = scrubbed("".join([*traceback.format_exception(raised.value), repr(raised.value)]))
-    assert "hunter2" not in shown
-    assert type(raised.value).__name__ in shown
+    assert "hunter2" not in shown_of(raised.value)
+    assert type(raised.value).__name__ in shown_of(raised.value)
+
+
+def port_of(url):
+    return urlsplit(url).port
+
+
+@pytest.mark.parametrize(
+    ("use", "scheme", "password"),
+    [
+        *product(
+            [psycopg.connect, psycopg2.connect],
+            ["postgresql", "postgresql+psycopg"],
+            ["hunter2/a", "hunter2%zz", "hunter2%00", "a/b?hunter2", "a/b?hunter2="],
+        ),
+        (psycopg.connect, "postgresql", "hunter2 a"),
+        (psycopg.connect, "postgresql+psycopg", "hunter2 a"),
+        (psycopg.connect, "postgresql+psycopg", "hunter2="),
+        (port_of, "redis", "hunter2/a"),
+    ],
+)
+def test_a_password_that_breaks_its_url_is_masked(use, scheme, password):
+    # The user's name is an address too, because a parser may take it for the host.
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with pytest.raises(Exception, match="hunter2") as raised:
+            use(f"{scheme}://127.0.0.1:{password}@127.0.0.1:{closed.getsockname()[1]}/shop")
+
+    assert "hunter2" not in shown_of(raised.value)
 
 
 @pytest.mark.parametrize(
