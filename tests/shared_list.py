@@ -2,4 +2,4 @@
 
 
 class SharedList(list):
-    """A step gets a copy of a plain list, also as the object of `append`, but not of a subclass."""
+    """A step gets a copy of a plain list, but not of a subclass."""

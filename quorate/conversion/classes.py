@@ -1,21 +1,28 @@
 """Takes a value apart into a plain form and the names of its classes, and puts it together again.
 
-It imports no module that a name mentions, and runs no validator or `__post_init__`.
+It imports no module that a name mentions, except those of `_LAZY_PACKAGES`, and runs no validator
+or `__post_init__`.
 
 The *classes* mirror the form. They are null for a plain value. A list or a dict has an object with
 those of its parts, by index or key, or under `*` if all items of a list have the same. Any other
 value has a list of its class's name and the classes of its content. Workflows in flight depend on
 this format, so it must never change.
+
+Since version 6 of replays, values are taken apart *by fields*: a model is only its fields, a zone
+that is no `ZoneInfo` is only its offset, and an object of Stripe is only its data. Among the
+classes of a model's content, `$private` then lists the private attributes that are left out.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import importlib
 import math
 import sys
 from collections import defaultdict, deque
-from collections.abc import Mapping
-from datetime import date, datetime, time, timedelta
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property
@@ -24,6 +31,7 @@ from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from quorate.conversion import model_parts
 from quorate.conversion.annotations import Misfit
 from quorate.conversion.shapes.base import SCALARS, is_equal
 from quorate.conversion.shapes.members import is_model
@@ -37,6 +45,11 @@ _SHORT = (int, float, list, tuple, dict, bytearray, Decimal, UUID, datetime, dat
 _BY_NAME: dict[str, type] = {kind.__name__: kind for kind in (*_SHORT, Path)}
 _BY_NAME |= {"set": SortedSet, "frozenset": SortedFrozenSet}
 _NAMES = {kind: name for name, kind in _BY_NAME.items()} | {type(Path()): "Path"}
+_PRIVATE = "$private"
+# These import the class of an answer only with a request, which a replay skips.
+_LAZY_PACKAGES = ("openai.", "stripe.")
+# An object with this key raises before any request, as one that Stripe itself has unpickled.
+_NO_STRIPE_KEY = "API_KEY_SERIALIZATION_CONSTANT"
 
 
 class Unsavable(Exception):
@@ -52,23 +65,26 @@ def name_of(kind: type) -> str:
 def find(name: str) -> type | None:
     """The class of this name, if its module is imported."""
     module, _, path = name.partition(":")
+    if module.startswith(_LAZY_PACKAGES) and "__" not in module:
+        with suppress(ImportError):
+            importlib.import_module(module)
     found: Any = sys.modules.get(module)
     for part in path.split("."):
         found = getattr(found, "__dict__", {}).get(part)
     return _BY_NAME.get(name) or (found if isinstance(found, type) else None)
 
 
-def taken_apart(value: Any) -> tuple[Any, Any]:
+def taken_apart(value: Any, *, by_fields: bool) -> tuple[Any, Any]:
     """The plain form of *value*, and its classes. Raises `Unsavable` if a part has no form."""
     value = _without_numpy(value)
     kind = type(value)
     if kind is list:
-        parts = list(map(taken_apart, value))
+        parts = [taken_apart(item, by_fields=by_fields) for item in value]
         classes = {str(at): inner for at, (_, inner) in enumerate(parts) if inner}
         is_uniform = len(classes) > 1 and all(inner == parts[0][1] for _, inner in parts)
         return [form for form, _ in parts], {"*": parts[0][1]} if is_uniform else classes or None
     if kind is dict and all(type(key) is str for key in value):
-        entries = {key: taken_apart(item) for key, item in value.items()}
+        entries = {key: taken_apart(item, by_fields=by_fields) for key, item in value.items()}
         classes = {key: inner for key, (_, inner) in entries.items() if inner}
         return {key: form for key, (form, _) in entries.items()}, classes or None
     is_huge = kind is int and not INTEGER_MIN <= value <= INTEGER_MAX
@@ -76,7 +92,10 @@ def taken_apart(value: Any) -> tuple[Any, Any]:
         return str(value), [kind.__name__, None]
     if kind in SCALARS:
         return value, None
-    form, inner = taken_apart(_content_of(value))
+    content = _fields_of(value) if by_fields else _content_of(value)
+    form, inner = taken_apart(content, by_fields=by_fields)
+    if by_fields and model_parts.is_data(kind):
+        inner = (inner or {}) | {_PRIVATE: model_parts.private_and_set(value)}
     is_default = kind is defaultdict and value.default_factory in _FACTORIES.values()
     name = f"defaultdict[{value.default_factory.__name__}]" if is_default else name_of(kind)
     return form, [name, inner]
@@ -96,18 +115,22 @@ def put_together(form: Any, classes: Any, known: Mapping[str, type]) -> Any:
     if name in _FACTORIES:
         return defaultdict(_FACTORIES[name], content)
     module, _, path = name.partition(":")
-    if (kind := _BY_NAME.get(name) or known.get(name) or find(name)) is None:
+    kind: Any = _BY_NAME.get(name) or known.get(name) or find(name)
+    if kind is None:
         advice = f"add `import {module}` to the handler's module"
         advice = f"define it at the top of {module}" if module in sys.modules else advice
         raise Misfit(f"needs the class {path}, which this worker has not found: {advice}")
     try:
+        if is_model(kind) and _PRIVATE in (inner or ()):
+            value = model_parts.made_of(kind, content, without=inner[_PRIVATE])
+            return _complete(value, kind.model_fields)
         return _made_of(kind, content)
     except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
         why = error if isinstance(error, Unsavable) else f"it raises {type(error).__name__}"
         raise Misfit(f"does not fit the class {path or name}: {why}") from None
 
 
-def differs(sent: Any, arrived: Any, *, converts: bool = False) -> bool:
+def differs(sent: Any, arrived: Any, *, converts: bool = False, by_fields: bool = False) -> bool:
     """Whether a part of *sent* has another class, zone or value in *arrived*.
 
     If an annotation *converts* it, only the loss of a subclass or a zone counts. But the fields
@@ -119,6 +142,10 @@ def differs(sent: Any, arrived: Any, *, converts: bool = False) -> bool:
         return not converts or isinstance(sent, type(arrived))
     if kind in SCALARS:
         return not (converts or is_equal(sent, arrived))
+    if by_fields:
+        sent = _with_offset(sent)
+        if model_parts.is_data(kind):
+            return differs(model_parts.public(sent), model_parts.public(arrived), by_fields=True)
     if _traits_of(sent) != _traits_of(arrived):
         return True
     converts = converts and not is_model(kind)
@@ -130,7 +157,7 @@ def differs(sent: Any, arrived: Any, *, converts: bool = False) -> bool:
     if before is None or len(before) != len(after):
         return not (converts or (before is None and is_equal(sent, arrived)))
     pairs = zip(before, after, strict=True)
-    return any(differs(one, other, converts=converts) for one, other in pairs)
+    return any(differs(one, other, converts=converts, by_fields=by_fields) for one, other in pairs)
 
 
 def _origin_of(kind: Any) -> Any:
@@ -142,6 +169,28 @@ def _origin_of(kind: Any) -> Any:
 def _without_numpy(value: Any) -> Any:
     """A single number of numpy counts as that of Python."""
     return simplified(value) if is_of_numpy(type(value)) and not value.shape else value
+
+
+def _with_offset(value: Any) -> Any:
+    """A time whose zone has no name that could be saved gets the zone's present offset."""
+    if not isinstance(value, datetime | time) or isinstance(value.tzinfo, ZoneInfo):
+        return value
+    offset = value.utcoffset()
+    return value if offset is None else value.replace(tzinfo=timezone(offset))
+
+
+def _is_of_stripe(kind: type) -> bool:
+    return kind.__module__.startswith("stripe.") and hasattr(kind, "construct_from")
+
+
+def _fields_of(value: Any) -> Any:
+    """The content of *value* by fields."""
+    if _is_of_stripe(type(value)):  # It also has the client, and so the API key.
+        return value.to_dict()
+    content = _content_of(value)
+    for name in model_parts.excluded(value):
+        content.pop(name, None)
+    return content
 
 
 def _content_of(value: Any) -> Any:
@@ -179,6 +228,8 @@ def _content_of(value: Any) -> Any:
 def _made_of(kind: Any, content: Any) -> Any:
     if issubclass(kind, Enum):
         return kind(content)
+    if _is_of_stripe(kind):
+        return kind.construct_from(content, _NO_STRIPE_KEY)
     if is_model(kind) or dataclasses.is_dataclass(kind):
         return _record_of(kind, content)
     if issubclass(kind, date | time):
@@ -210,7 +261,12 @@ def _record_of(kind: Any, content: dict[str, Any]) -> Any:
                 content.setdefault(field.name, field.default)
         for name in content if hasattr(value, "__dict__") else content.keys() & names:
             object.__setattr__(value, name, content[name])  # The class may be frozen.
-    if missing := [name for name in names if name not in _attributes_of(value)]:
+    return _complete(value, names)
+
+
+def _complete(value: Any, names: Iterable[str]) -> Any:
+    attributes = _attributes_of(value)
+    if missing := [name for name in names if name not in attributes]:
         raise Unsavable(f"its field {missing[0]} was not saved, and has no default")
     return value
 

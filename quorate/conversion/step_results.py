@@ -79,10 +79,10 @@ def escaped(form: Any) -> Any:
     return {_VALUE: form, _TYPES: {}} if looks_saved(form) else form
 
 
-def with_classes(result: Any) -> dict[str, Any]:
+def with_classes(result: Any, *, by_fields: bool) -> dict[str, Any]:
     """The form that brings *result* back without an annotation. Raises `Unsavable`."""
     check_size(result)
-    form, names = classes.taken_apart(result)
+    form, names = classes.taken_apart(result, by_fields=by_fields)
     marks = unset_fields.marks_of(result)
     return {_VALUE: form, _CLASSES: names} | ({_UNSET: marks} if marks else {})
 

@@ -11,7 +11,7 @@ import contextlib
 import contextvars
 import logging
 import threading
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
@@ -144,7 +144,7 @@ class HandlerRun:
             if self._steps is not None and (has_stalled := self._steps.shared.has_stalled):
                 enter = partial(unless_stalled, has_stalled, enter)
             work = on_loop(enter, self._call, context)
-            self._track(self._loop.create_task(work, context=self._variables))
+            self._track(self._create_task(work))
             # Even a handler without a context may use steps, through `Context.current`.
             if self._steps is not None and not handler.in_process:
                 # None means not known yet. Only a handler known to use no steps is not watched.
@@ -154,6 +154,20 @@ class HandlerRun:
         else:
             call = partial(with_steps, self._call, context)
             self._start_on_thread(partial(on_thread, enter, call, context))
+
+    def _create_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """With an eager task factory, the handler would begin before its run is watched."""
+        if not (self._loop.get_task_factory() and rules_of(self._lease).refuses_eager_tasks):
+            return self._loop.create_task(work, context=self._variables)
+
+        async def once_tracked() -> Any:
+            if asyncio.current_task() is not self._work:
+                await asyncio.sleep(0)
+            return await work
+
+        task = self._loop.create_task(once_tracked(), context=self._variables)
+        task.add_done_callback(lambda _task: work.close())  # A cancel may come before it begins.
+        return task
 
     def _start_on_thread(self, work: Callable[[], Any]) -> None:
         context, threads = self.context, self._threads
@@ -559,7 +573,7 @@ class HandlerRun:
     def _continue(self, unfinished: Unfinished) -> None:
         """Go on with a plain handler that has returned a coroutine, on the event loop."""
         finishing = unfinished.finish(self.context)
-        work = self._loop.create_task(finishing, context=self._variables)
+        work = self._create_task(finishing)
         work.add_done_callback(lambda _work: unfinished.close(), context=self._variables)
         self._track(work)
         if self._steps is not None:  # As in `start`.

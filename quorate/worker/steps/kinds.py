@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 Claims = dict[str, int]  # How many signals of each name the earlier parts of one wait would read.
 Until = list[list[str]]  # Step names. The task wakes when all steps of any one list have ended.
 Call = tuple[Any, tuple[Any, ...], dict[str, Any]]  # A function or a child, and its arguments.
+OBJECT = "self#object"  # In `Single.given`, the name of a method's object begins with this.
 
 next_rank = itertools.count().__next__
 _NAMED_MEMBERS = 3  # How many members a group's name lists. Saved names of timers depend on it.

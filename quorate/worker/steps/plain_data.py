@@ -19,6 +19,7 @@ from typing import Any
 from quorate.conversion.copies import SCALARS
 from quorate.conversion.placeholders import Placeholder
 from quorate.conversion.sorted_sets import SortedSet
+from quorate.worker.steps.versions import Rules
 
 _DICTS = frozenset({dict, defaultdict, OrderedDict, Counter})
 _SETS = frozenset({set, SortedSet})
@@ -33,9 +34,9 @@ class Copier:
     size = 0  # The bytes of all copies. They share their texts and numbers with the originals.
     unstored: type | None = None  # The class of a row that it has met, and that is in no database.
 
-    def __init__(self, resources: Set[int]) -> None:
+    def __init__(self, resources: Set[int], rules: Rules) -> None:
         """*resources* has the ids of values that are shared whatever their type is."""
-        self._resources = resources
+        self._resources, self._rules = resources, rules
         self._copies: dict[int, Any] = {}
         self._originals: list[Any] = []  # They must stay alive, because their ids are keys.
         self._unfilled: list[Any] = []  # Copies that still hold originals. Data may be very deep.
@@ -62,7 +63,7 @@ class Copier:
             parts = list(map(self._begin, value))
             is_same = all(part is member for part, member in zip(parts, value, strict=True))
             other = value if is_same else tuple.__new__(kind, parts)
-        elif is_plain_record(value):
+        elif is_plain_record(value, self._rules):
             other = self._begin_record(value)
         else:
             if kind is Placeholder:
@@ -153,11 +154,15 @@ def is_record(kind: type) -> bool:
     return has_fields and creating is object.__new__ and not is_row(kind)
 
 
-def is_plain_record(value: Any) -> bool:
+def is_plain_record(value: Any, rules: Rules) -> bool:
     """Whether it is a record without other objects. One with a connection or a lock is a client."""
     if not is_record(type(value)):
         return False
-    return all(_may_be_held(part) for state in _state_of(value) for part in state.values())
+    attributes, slots = _state_of(value)
+    states = [attributes, slots]
+    if rules.shares_objects:
+        states += (slots.get(name) or {} for name in ("__pydantic_private__", "__pydantic_extra__"))
+    return all(_may_be_held(part) for state in states for part in state.values())
 
 
 def fields_of(value: Any) -> dict[str, Any] | None:

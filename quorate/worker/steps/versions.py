@@ -19,6 +19,7 @@ class Rules:
     def __init__(self, version: int) -> None:
         self.version = version
         second, third, fourth, fifth = version >= 2, version >= 3, version >= 4, version >= 5
+        sixth = version >= 6
         self.orders_branches = second  # Otherwise each wait ends as soon as it can.
         self.sorts_sets = second  # Sets in the task's data and in results get a fixed order.
         self.compares_inputs = second  # Otherwise steps match only by their numbers.
@@ -60,6 +61,10 @@ class Rules:
         self.derives_webhook_ids = fourth  # Otherwise the first direct call has the caller's id.
         self.follows_record = fifth  # A run must make each saved step, with the same inputs.
         self.copies_inputs = fifth  # A function gets copies of its plain data.
+        self.shares_objects = sixth  # That of a method, and a model with a private connection.
+        self.warns_of_copies = sixth  # Otherwise only the log says that a change is lost.
+        self.saves_fields = sixth  # Of a model in a result, and nothing else of it: `classes.py`.
+        self.refuses_eager_tasks = sixth  # Otherwise their timeouts and compensations go wrong.
 
 
 _RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.values.rule_versions import SIXTH_REPLAY_FROM
 from tests.cli.checking.checks import all_but_notes, checked, loaded
 from tests.fixtures.test_released import WAYS, reopening
 from tests.upgrade import workflows_of_0_3_0
@@ -21,8 +22,11 @@ WRITTEN = json.loads((FIXTURE / "contents.json").read_text())
 async def test_unchanged_code_gives_no_finding(way, tmp_path):
     async with reopening(way, FIXTURE, WRITTEN, tmp_path / "data") as client:
         survey = await checked(client, workflows_of_0_3_0, with_failed=True)
+        cluster = await client.call("cluster", {})
 
     assert {group.kind for group in survey.findings.groups()} <= {"upgrade"}  # For old rules.
+    has_old_rules = cluster["rules"] < SIXTH_REPLAY_FROM
+    assert any("a step's method" in each.text for each in survey.findings.groups()) == has_old_rules
     assert survey.counts["workflows"] == len(WRITTEN["ids"])
 
 

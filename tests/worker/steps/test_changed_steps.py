@@ -77,7 +77,6 @@ BILLS = {
     "default": lambda context, name: context.step("bill", lambda to=name: effect(to)),
     "child": lambda context, name: context.step("bill", double, ord(name[0])),
     "submission": lambda context, name: context.step("bill", Submission("double", ord(name[0]))),
-    "method": lambda context, name: context.step("bill", Customer(name).bill),
     "function of a factory": lambda context, name: context.step("bill", capturing(name)),
     "frozen dict": lambda context, name: context.step("bill", effect, FROZEN({"to": name})),
     "order of a list": lambda context, name: context.step(
@@ -107,6 +106,13 @@ def test_no_item_gets_the_result_of_another(quorate_cluster, form):
     error = first_error(quorate_cluster, billing(BILLS[form]), double)
 
     assert "steps_changed: step 'bill#1' has other inputs" in error
+
+
+def test_the_object_of_a_method_counts_if_steps_are_matched_by_inputs(quorate_cluster):
+    def bill(context, name):
+        return context.step("bill", Customer(name).bill)
+
+    assert "steps_changed" in first_error(quorate_cluster, billing(bill, match_steps="inputs"))
 
 
 def test_a_stop_bills_nobody_and_matching_by_number_ends_it(quorate_cluster):

@@ -19,8 +19,10 @@ from sqlalchemy.orm import Session
 from quorate import Context, GiveUp, task
 from quorate.worker.steps.plain_data import Copier
 from quorate.worker.steps.running import arguments
+from quorate.worker.steps.versions import NEWEST
+from tests.shared_list import SharedList
 from tests.worker.steps.test_changed_steps import Account, Base
-from tests.worker.steps.trail import started, statuses
+from tests.worker.steps.trail import begun_earlier, started, statuses
 
 
 @dataclass
@@ -116,13 +118,116 @@ def test_a_change_does_not_reach_the_handler(form, way):
     assert value == before
 
 
-def test_a_method_changes_a_copy_of_its_object():
-    order, context = Order(items=[1]), Context()
+@dataclass
+class Numbers:
+    last: int = 0
 
-    context.step("empty", order.empty).result()
-    context.step("add", order.items.append, 2).result()
+    def issue(self, _lines=()) -> int:
+        self.last += 1
+        return self.last
 
-    assert order.items == [1]
+    __call__ = issue
+
+
+@pytest.mark.parametrize(
+    "call_of",
+    [
+        lambda numbers: (numbers.issue,),
+        lambda numbers: (numbers.issue, ["a line"]),
+        lambda numbers: (partial(numbers.issue),),
+        lambda numbers: (apply, numbers.issue, []),
+        lambda numbers: (numbers,),
+    ],
+    ids=["method", "beside a copy", "partial", "argument", "callable"],
+)
+def test_the_object_of_a_method_is_shared_and_is_no_input(quorate_cluster, call_of):
+    numbers = Numbers()
+
+    @task("flow")
+    async def flow(context):
+        return [await context.step("number", *call_of(numbers)) for _ in range(3)]
+
+    assert started(quorate_cluster, flow, replay=True).result(timeout=30) == [1, 2, 3]
+
+
+def test_a_method_of_a_list_is_shared_too_but_its_arguments_are_copies():
+    lists, items = [], [1]
+
+    Context().step("add", lists.append, items).result()
+
+    assert (lists, lists[0] is items) == ([[1]], False)
+
+
+@pytest.mark.parametrize(("replay", "options"), [(5, {}), (6, {"match_steps": "inputs"})])
+def test_an_object_that_is_an_input_is_copied(quorate_cluster, replay, options):
+    numbers = Numbers()
+
+    @task("flow", **options)
+    async def flow(context):
+        return [await context.step("number", numbers.issue) for _ in range(2)]
+
+    assert begun_earlier(quorate_cluster, flow, replay=replay).result(timeout=30) == [1, 1]
+
+
+def test_methods_keep_their_steps_when_the_task_begins_to_match_by_inputs(quorate_cluster):
+    calls = SharedList()
+
+    @dataclass(frozen=True)
+    class Customer:
+        name: str
+
+        def bill(self) -> None:
+            calls.append(self.name)
+
+    def version(**options):
+        @task("flow", **options)
+        async def flow(context):
+            for name in "ab":
+                await context.step("bill", Customer(name).bill)
+            await context.signal("go")
+            await context.step("bill", Customer("c").bill)
+            await context.sleep("rest", 0)
+
+        return flow
+
+    handle = started(quorate_cluster, version())
+    quorate_cluster.stop_workers()
+    quorate_cluster.serve(version(match_steps="inputs"))
+    handle.signal("go")
+
+    assert (handle.result(timeout=30), calls) == (None, ["a", "b", "c"])
+
+
+class Gateway(BaseModel):
+    requests: list = []
+    _connection: object = PrivateAttr(default_factory=threading.Lock)
+
+
+@pytest.mark.parametrize(("replay", "requests"), [(5, []), (6, [1])])
+def test_a_model_with_a_private_connection_is_shared(quorate_cluster, replay, requests):
+    gateway = Gateway()
+
+    @task("flow")
+    async def flow(context):
+        await context.step("ask", lambda it: fill(it.requests), gateway)
+        await context.sleep("rest", 0)
+
+    handle = begun_earlier(quorate_cluster, flow, replay=replay)
+
+    assert (handle.status(), gateway.requests) == ("completed", requests)
+
+
+@pytest.mark.parametrize("replay", [5, 6])
+def test_each_task_gets_a_warning_of_a_lost_change(quorate_cluster, replay):
+    @task("flow")
+    def flow(context):
+        context.step("discount", discount, Order()).result()
+
+    for _ in range(2):
+        warnings = begun_earlier(quorate_cluster, flow, replay=replay).task().get("warnings")
+        quorate_cluster.stop_workers()
+
+        assert ("'discount' of flow has changed its copy" in str(warnings)) == (replay == 6)
 
 
 def test_copies_have_in_common_what_the_originals_have():
@@ -138,7 +243,7 @@ def test_copies_have_in_common_what_the_originals_have():
 def test_a_row_that_two_tables_have_is_copied_once():
     row = {"a": 1}
 
-    one, other, twice = Copier(frozenset()).copy([[row], [row], [row, row]])
+    one, other, twice = Copier(frozenset(), NEWEST).copy([[row], [row], [row, row]])
 
     assert one[0] is other[0] is twice[0] is twice[1] is not row
 
@@ -148,7 +253,7 @@ def test_very_deep_data_are_copied():
     for _ in range(10_000):
         inner.append(inner := [])
 
-    copy = Copier(frozenset()).copy(deep)
+    copy = Copier(frozenset(), NEWEST).copy(deep)
     for _ in range(10_000):
         (copy,) = copy
 
@@ -255,6 +360,8 @@ def test_a_row_is_refused_until_it_is_stored():
         account = Account(1)
         with pytest.raises(GiveUp, match="a row of Account that is not stored yet"):
             Context().step("create", session.add_all, [account])
+        with pytest.raises(GiveUp, match="a row of Account that is not stored yet"):
+            Context().step("create", account.__repr__)
         session.add(account)
         session.flush()
 

@@ -99,7 +99,6 @@ FORMS = {
     "argument": lambda item: (str.upper, item),
     "closure": lambda item: (lambda: item.upper(),),  # noqa: PLW0108 - The form under test.
     "partial": lambda item: (partial(str.upper, item),),
-    "method": lambda item: (Customer(item).upper,),
     "record": lambda item: (len, {"to": [Customer(item)]}),
     "long text": lambda item: (len, "x" * 1_000 + item + "x" * 1_000),
     "child": lambda item: (double, ord(item)),

@@ -25,14 +25,15 @@ from zoneinfo import ZoneInfo
 import pydantic
 import pytest
 import requests
+from dateutil import tz
 
 from quorate import Context, Encrypted, GiveUp, task
 from quorate.base.values.constants import LARGE_BYTES_MAX
-from quorate.conversion.results import ANYTHING
+from quorate.conversion.results import ANYTHING, of_function
 from quorate.conversion.scrubbing import RunSecrets
 from quorate.conversion.step_results import Lost
 from quorate.worker.steps.core.journal import Saved
-from quorate.worker.steps.core.saved_results import converted
+from quorate.worker.steps.core.saved_results import converted, to_save
 from quorate.worker.steps.versions import Rules
 from tests.encryption.judge import KEY, VARIABLE, opened
 
@@ -104,6 +105,34 @@ class Login(pydantic.BaseModel):
     session: str = pydantic.Field("", exclude=True)
 
 
+class Session(pydantic.BaseModel):
+    cookie: str = pydantic.Field("", exclude_if=lambda cookie: cookie.startswith("hunter"))
+
+
+@pydantic.dataclasses.dataclass
+class Account:
+    pin: str = pydantic.Field("", exclude=True)
+
+
+class Total(pydantic.BaseModel):
+    cents: int
+    _source: str = "unknown"
+    _notes: list = pydantic.PrivateAttr(default_factory=list)
+
+    def model_post_init(self, _context):
+        self.cents += 500
+
+
+class Crossed(pydantic.BaseModel):
+    cls: str = "a"
+    first: int = pydantic.Field(0, alias="second")
+    second: int = pydantic.Field(0, alias="first")
+
+
+class Numbers(pydantic.RootModel[list[int]]):
+    pass
+
+
 class Name(str):
     __slots__ = ()
 
@@ -122,6 +151,7 @@ def through_step(value, hint=Parameter.empty):
         *(NINE, datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=BERLIN), time(9, tzinfo=BERLIN)),
         *(NINE.astimezone(UTC), NINE.date(), timedelta(days=-1), Path("a/b"), Fraction(1, 3)),
         *(Contact(), Contact(nick="Ann"), Page(items=[Contact()], more=(1,)), Login()),
+        *(Total(cents=1), Crossed(cls="b", first=1, second=2), Numbers([1]), Session(cookie="a")),
         *((1, [2, (3,)]), Point(Decimal("9.90")), {Payment.PAID}, frozenset({(1, 2)})),
         *(Counter("aab"), OrderedDict(b=1, a=2), defaultdict(list, a=[NINE]), deque([1])),
         *({(1, 2): None, None: 3}, {"*": NINE, "0": 1}, [NINE, NINE, 1], [Name("Ann")] * 2),
@@ -149,6 +179,7 @@ def test_without_an_annotation_a_result_comes_back_as_what_it_was(value):
         (dict[str, Any], {"total": Decimal(1), "pair": (1, 2)}),
         (Box, Box(Decimal(1))),
         (Price, Price(1)),
+        (Total, Total(cents=1)),
         (Contact, Contact()),
         (Page[Contact], Page[Contact](items=[Contact()], more=(1,))),
         (int, 2**80),
@@ -179,6 +210,58 @@ def test_an_annotation_converts_a_result_of_another_type(hint, value, expected):
 
 def test_the_unset_fields_of_a_model_stay_unset():
     assert through_step([Contact(nick="Ann")])[0].model_fields_set == {"nickname"}
+
+
+@pytest.mark.parametrize("hint", [Any, Total])
+def test_a_private_attribute_that_was_set_is_not_saved(hint):
+    total = Total(cents=1)
+    total._source = "hunter2"
+
+    arrived = through_step(total, hint)
+
+    assert (arrived.cents, arrived._notes, hasattr(arrived, "_source")) == (501, [], False)
+    assert "hunter2" not in repr(saved_form(total, hint, 6))
+
+
+def saved_form(value, hint, version):
+    def give() -> hint: ...
+
+    return to_save(value, of_function(give), Rules(version), str, is_secret=False)[0]
+
+
+@pytest.mark.parametrize("is_annotated", [False, True])
+@pytest.mark.parametrize("value", [Session(cookie="hunter2"), Account(pin="hunter2")])
+def test_a_field_that_pydantic_leaves_out_is_not_stored(value, is_annotated):
+    hint = list[type(value)] if is_annotated else Any
+
+    assert "hunter2" not in repr(saved_form([value], hint, 6))
+
+
+@pytest.mark.parametrize("hint", [Any, datetime])
+@pytest.mark.parametrize(
+    "moment",
+    [
+        NINE.replace(tzinfo=tz.gettz("Europe/Berlin")),
+        datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=tz.gettz("Europe/Berlin")),
+    ],
+)
+def test_another_kind_of_zone_becomes_its_offset(moment, hint):
+    arrived = through_step(moment, hint)
+
+    assert (arrived.isoformat(), arrived.tzinfo.utcoffset(None)) == (
+        moment.isoformat(),
+        timedelta(hours=1),
+    )
+
+
+def test_version_5_keeps_its_placeholders_and_makes_models_as_it_did():
+    total = Total(cents=1)
+    total._source = "the bank"
+    saved = {"$value": {"cents": 1}, "$classes": [f"{__name__}:Total", None]}
+
+    for value in (total, NINE.replace(tzinfo=tz.gettz("Europe/Berlin"))):
+        assert "$placeholder" in saved_form(value, Any, 5)
+    assert saved_result(saved, 5).cents == 501
 
 
 def local_instance():

@@ -30,12 +30,14 @@ Kept = tuple[Any, int]  # A value as the cluster stores it, and its size.
 _REASON_BYTES_MAX = 300  # So that a placeholder stays inline, where the cluster can recognise it.
 
 
-def to_save(result: Any, returns: ResultType, owner: Callable[[], str], *, is_secret: bool) -> Kept:
+def to_save(
+    result: Any, returns: ResultType, rules: Rules, owner: Callable[[], str], *, is_secret: bool
+) -> Kept:
     """What to save for a function's *result* since version 5. At worst that is a placeholder."""
     if returns.is_none:
         return None, 0
     try:
-        copy, size = _chosen(result, returns, owner)
+        copy, size = _chosen(result, returns, rules, owner)
         if step_results.has_classes(copy) and not is_secret:
             is_secret = returns.annotation.is_encrypted or _has_encrypted_fields(result)
         # The run masks it when the handler gets it. It must not mask the names of its classes.
@@ -76,7 +78,7 @@ def converted(saved: Saved, returns: ResultType, rules: Rules, secrets: RunSecre
     return with_sorted_sets(value) if returns.has_sets and rules.sorts_sets else value
 
 
-def _chosen(result: Any, returns: ResultType, owner: Callable[[], str]) -> Kept:
+def _chosen(result: Any, returns: ResultType, rules: Rules, owner: Callable[[], str]) -> Kept:
     """The annotation's form, unless reading that back loses something. Then one with classes."""
     annotation, plain = returns.annotation, kept_plain(result, LARGE_BYTES_MAX)
     if plain and type(result) in annotation.exact_types:
@@ -84,17 +86,17 @@ def _chosen(result: Any, returns: ResultType, owner: Callable[[], str]) -> Kept:
     # A handler tests these with `is`, which a placeholder could not notice.
     is_tested = result is None or isinstance(result, bool | Enum)
     if is_tested and not (annotation.is_untyped or returns.shape.holds(result)):
-        return _by_classes(result, returns)
+        return _by_classes(result, returns, rules)
     if plain and not annotation.is_encrypted and annotation.result_form(result, owner()) is result:
         returns.read(plain[0])
         return step_results.escaped(plain[0]), plain[1]
     if annotation.is_untyped or not annotation.is_known:
-        return _by_classes(result, returns)
+        return _by_classes(result, returns, rules)
     try:
         kept, arrived = _by_annotation(result, returns)
     except Exception:
         if returns.shape.holds(result):
-            return _by_classes(result, returns)
+            return _by_classes(result, returns, rules)
         raise
     if type(arrived) in (list, tuple, set) and type(result) in (list, tuple, set):
         result = type(arrived)(result)
@@ -104,7 +106,7 @@ def _chosen(result: Any, returns: ResultType, owner: Callable[[], str]) -> Kept:
             annotation.result_form(result, owner())  # Only for the warning about a dropped key.
         return kept
     try:
-        return _by_classes(result, returns)
+        return _by_classes(result, returns, rules)
     except Unsavable:
         if are_equal(result, arrived):
             return kept
@@ -126,13 +128,14 @@ def _by_annotation(result: Any, returns: ResultType) -> tuple[Kept, Any]:
     return (step_results.escaped(copy), size), arrived
 
 
-def _by_classes(result: Any, returns: ResultType) -> Kept:
-    kept = kept_with_size(step_results.with_classes(result), LARGE_BYTES_MAX)
+def _by_classes(result: Any, returns: ResultType, rules: Rules) -> Kept:
+    form = step_results.with_classes(result, by_fields=rules.saves_fields)
+    kept = kept_with_size(form, LARGE_BYTES_MAX)
     try:
         arrived = step_results.of_classes(kept[0], returns)
     except Misfit as misfit:
         raise Unsavable(f"it {misfit}") from None
-    if differs(result, arrived):
+    if differs(result, arrived, by_fields=rules.saves_fields):
         raise Unsavable("it comes back unequal")
     return kept
 

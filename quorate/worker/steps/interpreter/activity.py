@@ -127,6 +127,10 @@ class Activity:
         else:
             self._wrapper.call_unwatched(self.when_at_rest, then, self.callbacks, turns + 1)
 
+    def has_missed(self, task: Task | None) -> bool:
+        """Whether the caller's *task* is of this run, but has begun without the loop: eagerly."""
+        return not (self.is_late or task in self.tasks) and id(current_run.get()) == self._key
+
     def release_timers(self) -> None:
         """Let timers fire by the clock from now on."""
         self.listener = None

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import builtins
 from collections import deque
-from collections.abc import Sequence, Set
+from collections.abc import Sequence
 from enum import Enum
 from types import MappingProxyType
 from typing import Any
 
 from quorate.worker.steps import plain_data
-from quorate.worker.steps.kinds import Call
+from quorate.worker.steps.kinds import OBJECT, Call, Single
 from quorate.worker.steps.matching import inputs
 from quorate.worker.steps.matching.inputs import LEFT_OUT, NO_FIELDS, Fields
 
@@ -23,10 +23,10 @@ _LISTED_MAX = 8
 _SHOWN_CHARACTERS = 4  # Of a text, which may be a password or a token that nothing else stores.
 
 
-def digest(salt: str, call: Call, resources: Set[int], added: Fields = NO_FIELDS) -> str:
+def digest(salt: str, step: Single, call: Call, added: Fields = NO_FIELDS) -> str:
     """The digest without the *added* fields. The *call* of a function is `Single.given`."""
     work, args, kwargs = call
-    serializer = _Serializer(resources, added, is_sent=work is not None)
+    serializer = _Serializer(step, added, is_sent=work is not None)
     of_child = () if work is None else inputs.values_of((work, (), {}))
     texts = [*map(serializer.text, (*args, *of_child)), "*"]
     texts += sorted(map(serializer.text, kwargs.values()))
@@ -35,10 +35,16 @@ def digest(salt: str, call: Call, resources: Set[int], added: Fields = NO_FIELDS
     return inputs.hashed(f"{salt} {compared}", inputs.USUAL_DIGEST_BYTES)
 
 
-def listed(call: Call, resources: Set[int], *, is_secret: bool) -> str:
-    """The compared values of a call, for an error. With *is_secret*, it names only their types."""
+def without_objects(call: Call) -> Call:
+    """A function's `Single.given` as it is if the objects of its methods are shared."""
     work, args, kwargs = call
-    serializer = _Serializer(resources, NO_FIELDS, is_sent=work is not None)
+    return work, args, {name: kwargs[name] for name in kwargs if not name.startswith(OBJECT)}
+
+
+def listed(step: Single) -> str:
+    """The compared values of a step, for an error. If they may be secret, only their types."""
+    (work, args, kwargs), is_secret = step.given or step.call, step.key_id is not None
+    serializer = _Serializer(step, NO_FIELDS, is_sent=work is not None)
     data = [("data", work.data)] if hasattr(type(work), "data") else []
     texts = [
         f"{name.partition('#')[0]}=".lstrip("=") + _shown(value, is_secret=is_secret)
@@ -63,9 +69,10 @@ def _shown(value: Any, *, is_secret: bool) -> str:
 class _Serializer(inputs.Serializer):
     """Leaves out what functions share with the handler. A child's data (*is_sent*) all count."""
 
-    def __init__(self, resources: Set[int], added: Fields, *, is_sent: bool) -> None:
+    def __init__(self, step: Single, added: Fields, *, is_sent: bool) -> None:
         super().__init__(is_exact=False, added=added)
-        self._resources, self._is_sent = resources, is_sent
+        self._resources, self._is_sent = step.resource_ids(), is_sent
+        self._rules = step.workflow.replay.rules
 
     def _text(self, value: Any, budget: float, depth: int) -> str:
         # Any code may have the number that a resource has.
@@ -81,10 +88,10 @@ class _Serializer(inputs.Serializer):
             value = tuple(value)  # Such a row is of sqlite3 or SQLAlchemy.
         elif kind in _FROZEN_DICTS:
             value = dict(value)
-        elif not (kind in plain_data.CONTAINERS or self._is_sent or _is_plain(value)):
+        elif not (kind in plain_data.CONTAINERS or self._is_sent or self._is_plain(value)):
             return LEFT_OUT
         return super()._of_parts(value, budget, depth)
 
-
-def _is_plain(value: Any) -> bool:
-    return issubclass(type(value), tuple | frozenset) or plain_data.is_plain_record(value)
+    def _is_plain(self, value: Any) -> bool:
+        is_fixed = issubclass(type(value), tuple | frozenset)
+        return is_fixed or plain_data.is_plain_record(value, self._rules)

@@ -129,7 +129,7 @@ class Matching:
 
     def add(self, step: Single) -> None:
         """Note a step that the handler has made. This gives it the name under which it is saved."""
-        has_digest = self._follows_record or self.mode != "number" or self._journal.is_by_inputs
+        has_digest = self._follows_record or self.mode != "number" or self.is_by_inputs
         if step.kind != "sleep" and has_digest:
             step.inputs = self._plain_digest(step, step.given or step.call)
         if self._has_loaded:
@@ -157,6 +157,11 @@ class Matching:
     def is_ordered(self) -> bool:
         """Whether the run must make the saved steps on its way, and not only by its end."""
         return self.mode != "inputs"
+
+    @property
+    def is_by_inputs(self) -> bool:
+        """Whether steps are named after their inputs, as far as the journal is read."""
+        return self.mode == "inputs" or self._journal.is_by_inputs
 
     def holds_back(self, position: float) -> bool:
         """Whether the run must make a saved step before it goes on to *position*."""
@@ -316,8 +321,7 @@ class Matching:
 
     def _error_of_changed(self) -> StepsChanged:
         step = self._changed_steps[0]
-        call, is_secret = step.given or step.call, step.key_id is not None
-        listed = given.listed(call, step.resource_ids(), is_secret=is_secret)
+        listed = given.listed(step)
         options = "".join(f" --accept {shlex.quote(one.name)}" for one in self._changed_steps)
         how = (
             f"has other inputs than it was saved with; they are now ({listed}). If it is still the"
@@ -396,7 +400,7 @@ class Matching:
         self, step: Single, call: Call, added: inputs.Fields = inputs.NO_FIELDS
     ) -> str:
         if self._follows_record:
-            return given.digest(self._salt, call, step.resource_ids(), added)
+            return given.digest(self._salt, step, call, added)
         return inputs.digest(self._salt, call, added)
 
     def _form(self, step: Single, digest: str) -> str:
@@ -465,11 +469,17 @@ class Matching:
                 " they are matched by number: pass an id instead of the object"
             )
         name = self._saved_name(f"{base}#{exact}-{self._uses[base, exact]}")
-        numbered = self._by_inputs.get((base, step.inputs))
         # 1. A workflow saves steps by number, and then its handler gets `match_steps="inputs"`.
         # 2. Under their new names they would run again, so each takes a saved one with its inputs.
-        if name not in self._saved and name not in self._journal.resumable and numbered:
-            return numbered.pop(0)
+        if name not in self._saved and name not in self._journal.resumable and self._by_inputs:
+            digests = [step.inputs]
+            # While it was matched by number, the object of its method was no input.
+            if step.given is not None and step.workflow.replay.rules.shares_objects:
+                digests.append(self._digest(step, given.without_objects(step.given)))
+            for digest in digests:
+                if numbered := self._by_inputs.get((base, digest)):
+                    step.inputs = digest
+                    return numbered.pop(0)
         by_number = self._saved_name(step.name)
         saved = self._saved.get(by_number)
         # A step that was saved without inputs can be found only by its number.

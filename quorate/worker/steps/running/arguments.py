@@ -1,6 +1,6 @@
 """Gives a step's function copies of its plain data, so that no change reaches the handler.
 
-A replay skips the function, so it would lack such a change. This module only logs.
+A replay skips the function, so it would lack such a change. This module only warns.
 """
 
 from __future__ import annotations
@@ -28,6 +28,10 @@ _OF_TOO_MUCH = (
     f"and the steps beside it would get more than {COPIES_BYTES_MAX >> 20} MiB of copies, because"
     " each gets a copy of its data: pass each step only its own item, and not the whole collection"
 )
+_OF_LOST_CHANGE = (
+    "the step {!r} of {} has changed its copy of a {}, and returned None. The handler will not see"
+    " that change: return the new value, and assign it"
+)
 
 log = logging.getLogger("quorate.worker.steps.arguments")
 _logged: set[tuple[str, str]] = set()
@@ -42,7 +46,11 @@ def bind(step: Single) -> Binding | None:
         step.given = (None, args, kwargs) if rules.follows_record else None
         return None
     running = RunningCode(None if workflow.engine is None else workflow.engine.branches.root)
-    binding = Binding(step.call, running, shares_assigned=not rules.copies_inputs)
+    # An object that names its step must be copied, or a change would make the step run again.
+    shares = rules.shares_objects and not workflow.replay.matching.is_by_inputs
+    binding = Binding(
+        step.call, running, shares_assigned=not rules.copies_inputs, shares_objects=shares
+    )
     step.call = binding.call
     if rules.follows_record:
         values = binding.values
@@ -63,8 +71,8 @@ def copy(step: Single, binding: Binding) -> None:
         return
     mistake = binding.mistake
     if not (mistake or SCALARS.issuperset(type(value) for _name, value in binding.values)):
-        copier = Copier(resources := step.resource_ids())
-        first = Binding(binding.call, binding.running, copier.copy)
+        copier = Copier(resources := step.resource_ids(), replay.rules)
+        first = binding.replaced(copier.copy)
         if copier.unstored is not None:
             mistake = _OF_UNSTORED.format(copier.unstored.__name__)
         elif copier.size:
@@ -90,25 +98,29 @@ class Copies:
         """The call of the next attempt. A thread of a race's loser may come too late for one."""
         if (first := self._first) is None:
             raise asyncio.CancelledError
-        attempt = Binding(first.call, first.running, Copier(self._resources).copy)
+        attempt = first.replaced(Copier(self._resources, self._replay.rules).copy)
         self._given = attempt.values
         return attempt.call
 
     def warn_if_changed(self, step: Single) -> None:
-        """Log once if the function, which has returned None, has changed its copies."""
+        """Warn if the function, which has returned None, has changed its copies."""
         work, first = step.call[0], self._first
         work = work.func if type(work) is partial else work
         task_type = step.workflow.context.type
         key = task_type, str(getattr(work, "__qualname__", type(work).__name__))
-        if first is None or key in _logged:
+        warns_task = self._replay.rules.warns_of_copies and step.workflow.engine is not None
+        if first is None or (key in _logged and not warns_task):
             return
-        for (_, before), (_, now) in zip(first.values, self._given, strict=False):
-            if differs(now, before) and once.mark(_logged, key):
-                log.warning(
-                    "the step %r of %s has changed its copy of a %s, and returned None. The handler"
-                    " will not see that change: return the new value, and assign it",
-                    *(base_of(step.name), task_type or "a workflow", type(before).__name__),
-                )
+        pairs = zip(first.values, self._given, strict=False)
+        changed = (type(before) for (_, before), (_, now) in pairs if differs(now, before))
+        if (kind := next(changed, None)) is None:
+            return
+        text = _OF_LOST_CHANGE.format(base_of(step.name), task_type or "a workflow", kind.__name__)
+        if warns_task:
+            with step.workflow.lock:
+                self._replay.backlog.warn(text)  # It is logged when it is sent with the result.
+        elif once.mark(_logged, key):
+            log.warning("%s", text)
 
     def release(self) -> None:
         """Free the values, because no further attempt follows."""

@@ -26,8 +26,8 @@ from typing import Any
 from quorate.conversion.copies import SCALARS
 from quorate.worker.context import _awaited_as_current, as_current
 from quorate.worker.steps.interpreter import blocks
-from quorate.worker.steps.kinds import Call
-from quorate.worker.steps.plain_data import is_unchangeable
+from quorate.worker.steps.kinds import OBJECT, Call
+from quorate.worker.steps.plain_data import is_row, is_unchangeable
 
 _CALLING_IN_TESTS = (as_current.__code__, _awaited_as_current.__code__)
 _OF_NONLOCAL = (
@@ -72,6 +72,7 @@ class Binding:
 
     These are the arguments, the object of a method, and the handler's variables in an inner
     function. With *shares_assigned*, a variable that any code assigns with `nonlocal` is left out.
+    With *shares_objects*, so is the object of a method or a callable object, unless it is a row.
     """
 
     mistake: str | None = None  # Why a replay could differ, as the rest of a sentence.
@@ -83,19 +84,25 @@ class Binding:
         replace: Callable[[Any], Any] = lambda value: value,
         *,
         shares_assigned: bool = False,
+        shares_objects: bool = False,
     ) -> None:
-        self.running = running
+        self._running = running
         self.values: list[tuple[str, Any]] = []  # Each has its name, unless it is positional.
         self._replace = replace
-        self._shares_assigned = shares_assigned
+        self._shares_assigned, self._shares_objects = shares_assigned, shares_objects
         self._functions: dict[FunctionType, FunctionType] = {}
         self.call = self._call(*call)
 
+    def replaced(self, replace: Callable[[Any], Any]) -> Binding:
+        """Apply *replace* to the same values."""
+        return Binding(self.call, self._running, replace, shares_objects=self._shares_objects)
+
     def _call(self, work: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call:
-        work, args = self._value("self", work), tuple(self._value("", each) for each in args)
+        work = self._value("self", work, is_called=True)
+        args = tuple(self._value("", each) for each in args)
         return work, args, {name: self._value(name, each) for name, each in kwargs.items()}
 
-    def _value(self, name: str, value: Any) -> Any:
+    def _value(self, name: str, value: Any, *, is_called: bool = False) -> Any:
         kind = type(value)
         if kind is FunctionType:
             return self._function(value)
@@ -108,14 +115,21 @@ class Binding:
             return self._method(value)
         if kind not in SCALARS and callable(value) and (other := self._wrapper(value)) is not value:
             return other
+        return self._object(value) if is_called else self._noted(name, value)
+
+    def _object(self, owner: Any) -> Any:
+        if is_row(type(owner)):
+            return self._noted("self", owner)
+        return owner if self._shares_objects else self._noted(OBJECT, owner)
+
+    def _noted(self, name: str, value: Any) -> Any:
         self.values.append((name, replaced := self._replace(value)))
         return replaced
 
     def _method(self, method: Any) -> Any:
         if method.__self__ is None or issubclass(type(method.__self__), ModuleType | type):
             return method
-        owner = self._replace(method.__self__)
-        self.values.append(("self", owner))
+        owner = self._object(method.__self__)
         if type(method) is MethodType:
             return MethodType(self._wrapped(method.__func__), owner)
         return method if owner is method.__self__ else getattr(owner, method.__name__)
@@ -124,9 +138,9 @@ class Binding:
         if function in self._functions:
             return self._functions[function]
         self._functions[function] = function
-        if definers := self.running.around(function.__code__):
+        if definers := self._running.around(function.__code__):
             return self._inner_function(function, definers)
-        if "<" in function.__qualname__ and not self.running.is_beside(function):
+        if "<" in function.__qualname__ and not self._running.is_beside(function):
             # A function such as `charger_of(customer)` may have returned it, or it may outlive the
             # run. So only those of its variables count that nothing can change.
             assigned = blocks.nonlocal_in(function.__code__)

@@ -265,7 +265,8 @@ def _completed(step: Single, result: Any) -> Ended:
         step.copies.warn_if_changed(step)
     if replay.rules.keeps_classes and step.kind == "function":
         owner, is_secret = partial(_owner, step), _must_encrypt(step, result)
-        return Completed(*saved_results.to_save(result, step.returns, owner, is_secret=is_secret))
+        kept = saved_results.to_save(result, step.returns, replay.rules, owner, is_secret=is_secret)
+        return Completed(*kept)
     may_be_large = step.kind == "task" or replay.rules.saves_large_results
     bytes_max = LARGE_BYTES_MAX if may_be_large else PAYLOAD_BYTES_MAX
     keeps_types = step.kind == "function" and replay.rules.keeps_types

@@ -27,6 +27,11 @@ from quorate.worker.steps.running.timeouts import Timeout, Timeouts
 from quorate.worker.steps.running.waiters import DeferredCancelFuture, OrderedWaiter, Waiter
 from quorate.worker.steps.shells.threads import UNORDERED_WARNING
 
+_OF_EAGER_TASK = (
+    "an asyncio task that has started eagerly waits for a step, so its timeouts and compensations"
+    " would not work: create it without eager_start, on a loop without an eager task factory"
+)
+
 
 class AsyncioShell:
     """A `Shell` for the workflow, an `Ordering` for the engine, and a `Listener` of the loop."""
@@ -58,6 +63,11 @@ class AsyncioShell:
     def wait(self, step: Part) -> Generator[Any, None, Any]:
         if asyncio._get_running_loop() is not self._engine.loop:
             return self._engine.wait(step)
+        # Nobody knows the creator of such a branch, nor the timeouts and `except` blocks around it.
+        task = asyncio.current_task()
+        is_eager = task is not self._root and self._activity.has_missed(task)
+        if is_eager and self.replay.rules.refuses_eager_tasks and self.phases.lease != "ended":
+            self._engine.unwind(GiveUp(_OF_EAGER_TASK))
         if self._activity.callbacks != self._callbacks_at_rest and step in self.replay.unawaited:
             return self._wait_with_scope(step)
         return self._engine.wait(step, self._new_waiter)
