@@ -22,7 +22,7 @@ def task_fields(task: NewTask) -> dict[str, Any]:
     spec = values.pop("spec")._asdict()
     del spec["left_out"]  # This field is a bit mask, which people cannot read.
     del spec["submitted"], spec["implicit"]  # They only serve to recognize a repeated submission.
-    del spec["replay"], spec["is_at_most_once"]  # No submission has them.
+    del spec["replay"], spec["is_at_most_once"], spec["pauses"]  # No submission has them.
     for name in ("limits", "holds_key", "is_child", "has_steps", "is_large", "is_urgent"):
         if not spec[name]:
             del spec[name]

@@ -151,7 +151,7 @@ EMPTY: Packed = (0,)
 # status, and a removed task no longer has a timeline.
 LEAVE_NO_ENTRY: Final = (
     "progress", "output", "step", "warning", "woken", "notification_refused", "removed",
-    "debounced", "overdue",
+    "debounced", "overdue", "paused",
 )  # fmt: skip
 
 # Each entry has these fields: index, term, cluster time, kind, worker, token, attempt, error.

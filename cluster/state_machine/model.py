@@ -171,3 +171,5 @@ class Lease(NamedTuple):
     created_at_ms: int | None = None  # Set if the id is no UUIDv7, which would have that time.
     lacks_space: bool = False  # Whether the cluster is full, so that the run may begin no step.
     is_at_most_once: bool = False
+    pauses: bool = False  # Whether it is a child that pauses after its last attempt.
+    states_attempts: bool = False  # Whether its steps fail after their last, from `SIXTH_REPLAY`.

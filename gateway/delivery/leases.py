@@ -32,7 +32,7 @@ def leases_fitting(leases: Sequence[Lease], bytes_max: int) -> int:
 _EMPTY = cast("types.LeasedTask", dict.fromkeys(types.LeasedTask.__annotations__))
 del _EMPTY["data_bytes"], _EMPTY["batch"], _EMPTY["other_code_was_cut_off"], _EMPTY["origin_tenant"]
 del _EMPTY["holds_units"], _EMPTY["first_attempt"], _EMPTY["baggage"], _EMPTY["created_at"]
-del _EMPTY["cluster_full"], _EMPTY["at_most_once"]
+del _EMPTY["cluster_full"], _EMPTY["at_most_once"], _EMPTY["pauses"], _EMPTY["attempts_stated"]
 
 
 def serialize_lease(lease: Lease) -> types.LeasedTask:
@@ -66,7 +66,7 @@ def serialize_lease(lease: Lease) -> types.LeasedTask:
         batch_id, has_more = lease.batch
         task["batch"] = {"id": batch_id, "more": has_more}
     is_special = lease.holds_units or lease.lacks_space or lease.is_at_most_once
-    if is_special or lease.other_code_was_cut_off:
+    if is_special or lease.other_code_was_cut_off or lease.pauses or lease.states_attempts:
         _add_flags(task, lease)
     if lease.origin_tenant is not None:
         task["origin_tenant"] = lease.origin_tenant
@@ -94,6 +94,10 @@ def _add_flags(task: types.LeasedTask, lease: Lease) -> None:
         task["cluster_full"] = True
     if lease.is_at_most_once:
         task["at_most_once"] = True
+    if lease.pauses:
+        task["pauses"] = True
+    if lease.states_attempts:
+        task["attempts_stated"] = True
 
 
 def _add_trace(task: types.LeasedTask, traceparent: str, waited_ms: int | None) -> None:

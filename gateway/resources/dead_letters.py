@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.read_only.searches.queries import ListDead
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.tasks.commands import RemoveDead
@@ -102,5 +103,5 @@ async def delete_dead_letter(call: Call, task_id: str) -> Reply[types.Deleted]:
 )
 async def retry_dead_letters(call: Call, body: FieldValues) -> Reply[types.Started]:
     """Like `POST /tasks/resume`, for all failed tasks, or those of one queue or type."""
-    selection = TaskFilter(queue=body.get(QUEUE, None), type=body.get(TYPE, None))
+    selection = TaskFilter(FAILED, body.get(QUEUE, None), body.get(TYPE, None))
     return await resumes.resume_matches(call, resumes.command_of(body, selection))

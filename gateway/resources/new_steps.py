@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
@@ -18,7 +19,9 @@ from quorate.base.values.step_values import (
     FIFTH_REPLAY,
     FIRST_REPLAY,
     NEWEST_REPLAY,
+    RESUME,
     SIGNAL_PREFIX,
+    SIXTH_REPLAY,
     THIRD_REPLAY,
     WARNING_CHARACTERS_MAX,
     WARNINGS_MAX,
@@ -55,12 +58,12 @@ from quorate.protocol.wire.encoding import encode
 AddStepsFactory = Callable[[str], AddSteps]  # Makes the command for a task's id.
 
 _RESERVED_PREFIXES = (SIGNAL_PREFIX, DEPENDENCY_PREFIX)
-_RESERVED = f"^({CANCEL}$|{'|'.join(_RESERVED_PREFIXES)})"
+_RESERVED = f"^({CANCEL}$|{re.escape(RESUME)}$|{'|'.join(_RESERVED_PREFIXES)})"
 
 
 def _read_name(value: object) -> str:
     name = check_step_name.read(value)
-    if name == CANCEL or name.startswith(_RESERVED_PREFIXES):
+    if name in (CANCEL, RESUME) or name.startswith(_RESERVED_PREFIXES):
         raise field_types.refused(f"{field_types.format_value(name)} is reserved for the cluster")
     return name
 
@@ -145,12 +148,24 @@ UNCERTAIN = Field(
     "needs `replay` 3.",
     default=False,
 )
+MAY_PAUSE = Field(
+    "may_pause",
+    field_types.boolean,
+    "From `replay` 6, a function or a child pauses after its last attempt, unless it or its "
+    "workflow states `max_attempts`. `false`: it fails all the same.",
+    default=True,
+)
 _OUTCOMES = tuple(field.name for field in (RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS))
 _STEP = Shape(
     "NewStep",
     *(NAME, RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS, ATTEMPT, INPUTS, COMPENSATES, UNCERTAIN),
-    Field(EXCEPTION.name, EXCEPTION.check, "With `error`; it is shortened to 32 KiB."),
+    Field(
+        EXCEPTION.name,
+        EXCEPTION.check,
+        "With `error`; it is shortened to 32 KiB. An attempt keeps it only if its step pauses.",
+    ),
     TASK_ID,
+    MAY_PAUSE,
     UPLOAD,
     what="a step",
     rule={
@@ -267,6 +282,8 @@ def _adding_of(body: Body) -> AddStepsFactory:
             message = f"needs {ERROR.name}, and replay {THIRD_REPLAY}"
             raise problems.invalid([problems.FieldError(f"steps[{place}].uncertain", message)])
         new_step = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
+        if not step[MAY_PAUSE] and fields[REPLAY] >= SIXTH_REPLAY:  # Earlier steps never pause.
+            new_step = partial(new_step, may_pause=False)
         if step.has(TASK):
             steps.append(new_step(task=len(children)))
             children.append((place, step[TASK]))
@@ -298,9 +315,10 @@ def _outcome(step: FieldValues, place: int, body: Body) -> dict[str, Any]:
         return {"result": bounded(encode(step[RESULT], body.format), f"steps[{place}].result")}
     attempt = _attempt(step[ATTEMPT], body) if step.has(ATTEMPT) else None
     if step.has(ERROR):
-        if attempt is not None:  # Only the part that the step keeps may count against limits.
+        if attempt is not None and step[EXCEPTION] is None:
+            # Only the part that the step keeps may count against limits.
             return {"error": step[ERROR][:EVENT_ERROR_MAX], "attempt": attempt}
-        return {"error": step[ERROR], "exception": step[EXCEPTION]}
+        return {"error": step[ERROR], "exception": step[EXCEPTION], "attempt": attempt}
     if step.has(UNTIL):
         return {"until_ms": max(step[UNTIL], 0)}
     return {"sleep_ms": step[SLEEP], "cancel": step.has(CANCELS), "attempt": attempt}

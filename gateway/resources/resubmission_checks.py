@@ -88,7 +88,7 @@ _SPEC = _typed(
     meta=list[tuple[str, str]], submitted=list[Any] | None, schedule=str | None, tenant=str | None,
     limits=list[tuple[str, int]], holds_key=bool, is_child=bool, has_steps=bool,
     notify=_NOTIFY | None, is_large=bool, replay=int, is_urgent=bool, implicit=None,
-    is_at_most_once=bool,
+    is_at_most_once=bool, pauses=bool,
 )
 _UNIQUE = _typed(Unique, digest=bytes, among=str, period_ms=int, in_queue=bool)
 _EXTRAS = _typed(
@@ -194,6 +194,7 @@ def _check_options(spec: TaskSpec, extras: Extras) -> None:
     _require(FIRST_REPLAY <= spec.replay <= NEWEST_REPLAY, "replay")
     _require(not spec.is_urgent, "urgency")
     _require(not (spec.is_at_most_once and spec.has_steps), "max_attempts")
+    _require(spec.is_child or not spec.pauses, "pause")
     spec_as_submitted(spec)  # It raises if `submitted` is too short.
     for option in STORED:
         if (stored := option.stored_in(spec, extras)) != option.unset:

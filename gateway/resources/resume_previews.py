@@ -145,6 +145,8 @@ class _Group:
             "given": list(first.settled.given),
             "passed": list(first.settled.passed),
             "accepted": list(first.settled.accepted),
+            "failed": list(first.settled.failed),
+            "paused": first.is_paused,
             "again": _truncate(steps.again),
             "new_keys": _truncate(steps.new_keys),
             "stay": _truncate(steps.stay),
@@ -188,7 +190,8 @@ class Survey:
             return
         self._counts[task.left_out] += 1
         if task.left_out in (None, "compensated") or task.is_overtaken:
-            key = task.type, task.left_out, task.cancel, task.group or frozenset(task.causes)
+            cause = task.group or frozenset(task.causes)
+            key = task.type, task.left_out, task.is_paused, task.cancel, cause
             is_held = task.cancel and not self._retry.task_id  # No filter overrides a cancel.
             example = _without_other_ways(task) if is_held else task
             self._groups.setdefault(key, _Group(example)).add(task)

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import cast
 
-from quorate.base.values.rule_versions import KEPT_CHECKPOINTS_FROM
+from quorate.base.values.rule_versions import KEPT_CHECKPOINTS_FROM, PAUSED_STEPS_FROM
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import OperationKind
@@ -132,10 +132,11 @@ def route_by_id(of: Resource, path: str) -> Callable[[RouteHandler[Options]], Ro
 
 @route_by_id(resource, "/{id}/resume")
 async def resume(call: Call, task_id: str, body: Options) -> Reply[types.RetriedTask]:
-    """Continue a failed, cancelled or expired task. Steps keep their keys, and children their ids.
+    """Continue a failed, cancelled, expired or paused task.
 
-    No completed step runs again, and a checkpoint stays. A workflow that somebody has cancelled
-    needs `from`, and a task that was overtaken needs `overtaken`.
+    Steps keep their keys, and children their ids. No completed step runs again, and a checkpoint
+    stays. A workflow that somebody has cancelled needs `from`, and a task that was overtaken needs
+    `overtaken`.
     """
     return await resume_one(call, task_id, body)
 
@@ -244,7 +245,7 @@ def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
     return ActOnTasks(
         fields.get(OPERATION_ID, "") or new_id(),
         OperationKind.RETRY_CHILDREN if is_of_children else OperationKind.RESUME,
-        selection._replace(status=selection.status or FAILED),
+        _with_status(selection, has_step=fields.has(FROM_STEP)),
         over_ms=fields.get(OVER, 0),
         from_step=fields.get(FROM_STEP, None),
         group=fields.get(GROUP, None),
@@ -255,6 +256,13 @@ def command_of(fields: FieldValues, selection: TaskFilter) -> ActOnTasks:
         takes_overtaken=fields.get(OVERTAKEN, False),
         from_start=fields.get(FROM_START, False),
     )
+
+
+def _with_status(selection: TaskFilter, *, has_step: bool) -> TaskFilter:
+    """Unless the filters say otherwise, a resume takes the failed tasks and the paused ones."""
+    if selection.status or selection.has_pause:
+        return selection
+    return selection._replace(status=FAILED, takes_paused=not has_step)
 
 
 def _request_of(body: Body) -> tuple[ActOnTasks, bool]:
@@ -279,7 +287,7 @@ def _route_by_filters(path: str) -> Callable[[RouteHandler[tuple[ActOnTasks, boo
 
 @_route_by_filters("/resume")
 async def resume_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[types.ResumeStarted]:
-    """Resume the failed tasks and children that match, except those that have compensated.
+    """Resume the failed and paused tasks that match, except those that have compensated.
 
     For cancelled or expired tasks, set `status`. With `from`, it takes only the workflows that have
     begun to compensate, or with new keys those that have finished that. They must all be of one
@@ -298,6 +306,9 @@ async def retry_tasks(call: Call, request: tuple[ActOnTasks, bool]) -> Reply[typ
 async def _preview_or_resume(
     call: Call, command: ActOnTasks, is_dry_run: bool
 ) -> Reply[types.ResumeStarted]:
+    await call.service.learn_rules()
+    if call.service.rules < PAUSED_STEPS_FROM:  # Older nodes lack this filter, and need none.
+        command = replace(command, filter=command.filter._replace(takes_paused=False))
     if not is_dry_run:
         return cast("Reply[types.ResumeStarted]", await resume_matches(call, command))
     return Reply((await _survey(call, command, is_preview=True)).serialize())

@@ -1,4 +1,4 @@
-"""The options with which a resume settles steps: `results`, `past` and `accept`."""
+"""The options with which a resume settles steps: `results`, `past`, `accept` and `fail`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ RESULTS = Field(
     "results",
     field_types.object_of(check_step_name, field_types.anything, entries_max=SETTLED_MAX),
     "Give these steps their results, so that they do not run again. Each must be a step that the "
-    "resume would run again, or have a placeholder or a result that was given before.",
+    "resume would run again, such as a paused one, or have a placeholder or a result that was "
+    "given before.",
 )
 PAST = Field(
     "past",
@@ -48,7 +49,12 @@ ACCEPT = Field(
     "Let the next replay give these steps other inputs than they were saved with. With filters, "
     "they must have completed.",
 )
-OPTIONS = (RESULTS, PAST, ACCEPT)
+FAIL = Field(
+    "fail",
+    _check_names,
+    "Let these paused steps fail with their last errors, so that the handler gets the failures.",
+)
+OPTIONS = (RESULTS, PAST, ACCEPT, FAIL)
 QUERIED = tuple(
     Field(
         option.name,
@@ -70,6 +76,10 @@ _ACCEPTED = (
     "A completed step whose inputs are accepted keeps its result, and DOES NOT RUN FOR THE NEW"
     " INPUTS. Check that they stand for the same work, and not for another item."
 )
+_FAILED = (
+    "The handler gets the failure, and MAY UNDO THE EARLIER STEPS. The failed step may have had its"
+    " effect all the same, so check that first."
+)
 _MAY_REPEAT = (
     "An unfinished step whose inputs are accepted runs with the new ones under its old key, so ITS"
     " EFFECT MAY REPEAT, or be taken for the earlier call."
@@ -88,6 +98,7 @@ def with_options(retry: Retry, fields: FieldValues, body_format: Format | None =
         retry,
         accepted=fields.get(ACCEPT, ()),
         past=fields.get(PAST, ()),
+        failed=fields.get(FAIL, ()),
         results=tuple(results.items()),
         content_type=str(body_format) if results and body_format else None,
     )
@@ -110,6 +121,7 @@ def warnings_of(settled: Settled) -> Iterator[str]:
     applies = {
         _GIVEN: settled.given,
         _PASSED: settled.passed,
+        _FAILED: settled.failed,
         _ACCEPTED: settled.accepted,
         _MAY_REPEAT: settled.may_repeat,
     }

@@ -158,6 +158,12 @@ ORIGIN = Field("origin", field_types.uuid, "Only tasks that the handler of this 
 PARENT = Field("parent", field_types.uuid, "Only the children of this task.")
 SIGNAL = Field("signal", check_signal_name, "Only tasks that are blocked on a signal of this name.")
 NEEDS_LIMIT = Field("needs_limit", check_name, "Only unfinished tasks that list this limit.")
+PAUSED = Field(
+    "paused",
+    Check(_check_true, {"type": "boolean", "const": True}),
+    "`true`: only tasks that are paused, or that wait for a paused step or descendant.",
+)
+_PAUSED_FLAG = Field(PAUSED.name, field_types.one_of({"true": True}), PAUSED.description)
 DAMAGED = Field(
     "damaged",
     Check(_check_true, {"type": "boolean", "const": True}),
@@ -177,8 +183,8 @@ _RELATED = (
     NEEDS_LIMIT,
 )
 # All filters except `status`: as the parameters of a query, and as the fields of a body.
-WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, *_TEXTS, ARGUMENT_PARAMETERS)
-BODY_FIELDS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS)
+WITHOUT_STATUS = (*_RELATED, *_DATES, META_PARAMETERS, *_TEXTS, ARGUMENT_PARAMETERS, _PAUSED_FLAG)
+BODY_FIELDS = (*_RELATED, *_DATES, META, *_TEXTS, ARGUMENTS, PAUSED)
 
 
 def filter_query(*fields: Field[Any]) -> QueryParser[FieldValues]:
@@ -225,4 +231,5 @@ def filter_of(fields: FieldValues) -> TaskFilter:
         needs_limit=fields.get(NEEDS_LIMIT, None),
         is_damaged=fields.get(DAMAGED, False),
         arguments=fields.get(ARGUMENTS, ()),
+        has_pause=fields.get(PAUSED, False),
     )

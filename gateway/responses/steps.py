@@ -13,7 +13,7 @@ from quorate.protocol.validation import field_types
 from quorate.protocol.wire import timestamps
 
 CURSOR = "s[0-9a-f]{1,15}-[0-9a-f]{1,15}"
-_AROUND_STEP_BYTES = 470  # An upper bound on a step's field names, id, numbers and times.
+_AROUND_STEP_BYTES = 510  # An upper bound on a step's field names, id, numbers and times.
 
 check_step_name = field_types.text(characters_max=255)
 
@@ -98,6 +98,10 @@ def serialize_step(step: StepView) -> types.Step:
         response["compensates"] = step.compensates
     if step.failed_attempts:
         response["failed_attempts"] = step.failed_attempts
+    if step.pauses_after:
+        response["pauses_after"] = step.pauses_after
+    if step.is_paused:
+        response["paused"] = True
     if step.limits:
         response["limits"] = dict(step.limits)
     if step.starts_in_ms is not None:

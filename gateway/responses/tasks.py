@@ -10,9 +10,10 @@ from typing import Any, Final, cast
 
 import msgspec
 
+from quorate.base.values.events import EVENT_ERROR_MAX
 from quorate.base.values.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.read_only.searches.queries import TaskView
-from quorate.gateway.access.permits import current_caller
+from quorate.gateway.access.permits import current_caller, may_name
 from quorate.gateway.responses.options import returned_options
 from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import add_unset, leave_out, stored
@@ -117,6 +118,14 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
         fields["next_task_id"] = view.next_task
     if view.blocked_until_ms is not None:
         fields["blocked_until"] = timestamps.format_ms(view.blocked_until_ms)
+    if view.pause is not None and may_name(view.pause.queue):
+        pause = view.pause
+        fields["paused"] = {
+            "task_id": pause.task_id,
+            "workflow_id": pause.workflow_id,
+            "step": pause.step,
+            "error": pause.error[:EVENT_ERROR_MAX],
+        }
     if view.children:
         fields["children"] = view.children
         fields["child_counts"] = {name.value: count for name, count in view.child_counts}
@@ -173,6 +182,7 @@ def _task_bytes_max(task: TaskView) -> int:
         OVERHEAD_BYTES_MAX
         + len(pack((task.spec, task.extras, task.error, task.waiting_detail, task.blocked_on)))
         + (len(pack(task.warnings)) if task.warnings else 0)
+        + (len(pack(task.pause)) if task.pause else 0)
         + sum(map(stored_bytes, stored))
         + len(task.result_content_type or "")
     )

@@ -80,7 +80,7 @@ class Clock:
         if (steps := steps_of(task)) is not None:
             for step in steps.open_steps():
                 # A first attempt that waits for a limit is no retry.
-                if step.attempts and step.order and step.attempts.ended_ms:
+                if step.attempts and step.order > 0 and step.attempts.ended_ms:
                     yield due_ms(step.order)
         if task.run is not None and task.run.retry_at_ms is not None:
             yield task.run.retry_at_ms

@@ -24,7 +24,7 @@ _SORTED_PAGES_MAX: Final = 5_000  # With more, it is quicker to go through all p
 
 def classes_of(state: State, task_filter: TaskFilter) -> list[TaskClass]:
     """The classes of the archived tasks that may match. This reads no block."""
-    if task_filter.signal is not None or task_filter.needs_limit:
+    if task_filter.signal is not None or task_filter.needs_limit or task_filter.has_pause:
         return []
     status, queue, type_ = task_filter.status, task_filter.queue, task_filter.type
     return [

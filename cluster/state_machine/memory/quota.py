@@ -71,7 +71,7 @@ def claim(
         later += sum([sizes.spec_bytes(spec) for spec in with_meta if not state.specs.find(spec)])
     # The run of a schedule may be the one that deletes dead letters.
     schedule = tasks[0].spec.schedule if tasks and state.machine_version >= HEADROOM_FROM else None
-    is_only_run = schedule is not None and not state.of(Schedules).is_busy(schedule)
+    is_only_run = schedule is not None and not state.of(Schedules).has_runs(schedule)
     refused = claim_bytes(
         state,
         need + later,

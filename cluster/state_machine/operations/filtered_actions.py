@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.model import FAILED, PROCESSING, TaskStatus
 from quorate.cluster.state_machine.operations import ancestors, deleting
 from quorate.cluster.state_machine.operations.records import Operation, OperationKind, Operations
-from quorate.cluster.state_machine.records import text_search
+from quorate.cluster.state_machine.records import pauses, text_search
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.task_index import SearchStep
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
@@ -232,6 +232,10 @@ def _is_idle(_state: State, task: Task) -> bool:
     return task.status is not PROCESSING
 
 
+def _can_be_resumed(task: Task) -> bool:
+    return task.status in retries.RETRYABLE or pauses.has_pause(task)
+
+
 def _erase(state: State, task: Task) -> None:
     cancellation.force(state, task)
     transitions.delete(state, task)
@@ -247,13 +251,13 @@ ACTIONS: Mapping[OperationKind, Action] = MappingProxyType(
         ),
         # `archived_tasks.py` carries out the next three, because they need the ancestors too.
         OperationKind.RETRY_CHILDREN: Action(
-            lambda _state, task: task.status in retries.RETRYABLE and task.spec.is_child,
+            lambda _state, task: task.spec.is_child and _can_be_resumed(task),
             retries.begin_anew,
             lambda class_: class_.status in retries.RETRYABLE and class_.is_child,
             is_oldest_first=True,
         ),
         OperationKind.RESUME: Action(
-            lambda _state, task: task.status in retries.RETRYABLE,
+            lambda _state, task: _can_be_resumed(task),
             retries.begin_anew,
             lambda class_: class_.status in retries.RETRYABLE,
             is_oldest_first=True,

@@ -20,6 +20,7 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
+from quorate.cluster.state_machine.schedules import paused_runs
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once, retries
@@ -27,6 +28,7 @@ from quorate.cluster.state_machine.tasks.commands import Retry
 from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     compensations,
+    family,
     settling,
     step_losses,
 )
@@ -46,11 +48,11 @@ LeftOut = Literal[
 
 
 class ExclusiveRun(NamedTuple):
-    """An ended task of a schedule that allows no overlap."""
+    """An ended or stalled task of a schedule that allows no overlap."""
 
     schedule: str
     task_id: str
-    is_busy: bool  # Whether another run of the schedule is unfinished.
+    is_busy: bool  # Whether another run holds up the schedule.
 
 
 def retry_of(resume: Operation | ActOnTasks, task_id: str) -> Retry:
@@ -72,6 +74,8 @@ def plan(
     state: State, relatives: Relatives, task: Task, retry: Retry, group: str | None
 ) -> Path | LeftOut:
     """How *retry* resumes *task*, or why it leaves the task out. A plain resume ignores *group*."""
+    if not task.status.is_final:
+        return _plan_paused(state, relatives, task, retry)
     is_plain, rules = retry.from_step is None, state.machine_version
     is_undone = is_plain and compensations.has_compensated(task)
     if rules >= SAFE_RESUME_FROM:
@@ -101,6 +105,15 @@ def plan(
     return "reached" if is_reached else "skipped"
 
 
+def _plan_paused(state: State, relatives: Relatives, task: Task, retry: Retry) -> Path | LeftOut:
+    if task.id in relatives.reached:
+        return "reached"
+    if not settling.has_completed_all(task, retry.accepted):
+        return "unfinished"
+    path = retries.check(state, relatives, task, retry)
+    return path if isinstance(path, Path) else "skipped"
+
+
 def nearest_excluded(resume: Operation, relatives: Relatives, task: Task) -> Task | None:
     """*task* or the nearest of its ancestors, if the *resume* excludes one of them."""
     numbers = resume.excluded  # They are sorted.
@@ -114,13 +127,15 @@ def nearest_excluded(resume: Operation, relatives: Relatives, task: Task) -> Tas
 
 def exclusive_run(state: State, task: Task, path: Path) -> ExclusiveRun | None:
     """The run of a schedule without overlap that the resume of *task* would start again, if any."""
-    root = path.ancestors[-1] if path.ancestors else task
+    is_paused = not task.status.is_final
+    root = [task, *(family.lineage(state, task) if is_paused else path.ancestors)][-1]
     schedules = state.of(Schedules)
     schedule = schedules.by_key.get(root.spec.schedule or "")
     if schedule is None or schedule.definition.overlap is Overlap.ALLOW:
         return None
-    if root.status.is_final and state.machine_version >= FORWARD_RESUME_FROM:
-        return ExclusiveRun(schedule.name, root.id, schedules.is_busy(schedule.name))
+    is_idle = paused_runs.is_stalled(root) if is_paused else root.status.is_final
+    if is_idle and state.machine_version >= FORWARD_RESUME_FROM:
+        return ExclusiveRun(schedule.name, root.id, paused_runs.is_held_up(state, schedule.name))
     return None
 
 

@@ -11,6 +11,7 @@ from quorate.base.values.rule_versions import (
     INNERMOST_ERRORS_FROM,
 )
 from quorate.cluster.state_machine.model import BLOCKED, FAILED
+from quorate.cluster.state_machine.records import pauses
 from quorate.cluster.state_machine.records.error_groups import (
     ANY_STEP,
     CAUSE_FACTOR,
@@ -76,7 +77,7 @@ class ErrorFilter(NamedTuple):
         return has_variant and self.group in (None, cause.group)
 
     def check(self, task: Task) -> Checked:
-        """Compare the task's error. A blocked task has those of its retrying steps too."""
+        """Compare the task's error. It has those of its retrying and paused steps too."""
         run = task.run
         if run is None:
             return Checked(matches=False, work=_CAUSE_WORK, surcharge=0)
@@ -86,6 +87,10 @@ class ErrorFilter(NamedTuple):
             retrying = run.steps.retrying_steps()[:_STEPS_MAX]
             errors += [(step.outcome or StepOutcome()).error for step in retrying]
             surcharge += len(run.steps.by_name) + _CAUSE_WORK * len(retrying)
+        if run.steps is not None and not task.status.is_final:
+            paused = pauses.errors_of(task)[:_STEPS_MAX]
+            errors += paused
+            surcharge += _CAUSE_WORK * len(paused)
         return Checked(any(map(self.accepts, map(cause_of, errors))), _CAUSE_WORK, surcharge)
 
     def literals(self) -> list[str]:

@@ -44,6 +44,7 @@ _ORDER_SPLIT: Final = due_key(1, 0)
 _HEAD_FIELDS_V4: Final = _HEAD_FIELDS.index("warnings")
 _ROW_FIELDS_V4: Final = _ROW_FIELDS.index("inputs")
 _ATTEMPTS_FIELDS_V5: Final = Attempts._fields.index("limits")
+_ATTEMPTS_FIELDS_V6: Final = Attempts._fields.index("pauses")
 _ATTEMPTS_INDEX: Final = _ROW_FIELDS.index("attempts")
 _BLANK_STEPS: Final = _values_of_steps(Steps(0))
 _BLANK_STEP: Final = _values_of_step(SUPERSEDED)
@@ -74,9 +75,10 @@ def row_of(step: Step, outcome: StepOutcome | None) -> tuple[Any, ...]:
     order = divmod(step.order, _ORDER_SPLIT)
     row = step.name, step.kind, step.status, step.created_ms, outcome, order
     values = _values_of_step(step)
-    if step.attempts is not None and not step.attempts.limits:  # Write them as version 5 does.
-        attempts_v5 = values[_ATTEMPTS_INDEX][:_ATTEMPTS_FIELDS_V5]
-        values = (*values[:_ATTEMPTS_INDEX], attempts_v5, *values[_ATTEMPTS_INDEX + 1 :])
+    if step.attempts is not None and not step.attempts.pauses:  # Write them as earlier rules do.
+        count = _ATTEMPTS_FIELDS_V6 if step.attempts.limits else _ATTEMPTS_FIELDS_V5
+        earlier = values[_ATTEMPTS_INDEX][:count]
+        values = (*values[:_ATTEMPTS_INDEX], earlier, *values[_ATTEMPTS_INDEX + 1 :])
     return *row, *without_defaults(values, _BLANK_STEP, keep=_ROW_FIELDS_V4)
 
 

@@ -60,6 +60,7 @@ class Attempts(NamedTuple):
     # Wall time. If `token` is set, the limits let the attempt start then. Otherwise the attempt
     # waits for its limits, and asks them again then: see `workflows/steps/step_limits.py`.
     turn_ms: int = 0
+    pauses: bool = False  # Whether the step pauses after its last attempt. Since version 13.
 
     @property
     def waits_for_limit(self) -> bool:
@@ -69,10 +70,13 @@ class Attempts(NamedTuple):
     def after(self, attempt: int, ended_ms: int, *, counts: bool) -> Attempts:
         """The record after the end of this *attempt*."""
         failed = attempt if counts else attempt - 1
-        return Attempts(self.max_attempts, self.backoff, failed, 0, ended_ms, counts, self.limits)
+        return self._replace(
+            failed=failed, token=0, ended_ms=ended_ms, has_counted=counts, turn_ms=0
+        )
 
 
 NO_ATTEMPTS: Final = Attempts()
+PAUSED: Final = -1  # The `Step.order` of a paused function.
 
 # The *stake* of a child that has not completed: what would be lost if a new task replaced it.
 # The values are ordered: a higher one means a greater loss.
@@ -189,7 +193,7 @@ class Step:
         self.task_id: str | None = None  # The id of the child or of the dependency.
         self.code_version: str | None = None
         # For a dependency, a unique number that sorts by age. For a sleep, or a function in its
-        # backoff, a `due_key` with the end time. For a signal, see
+        # backoff, a `due_key` with the end time, or `PAUSED`. For a signal, see
         # `workflows/steps/later_signals.py`.
         self.order = 0
         self.is_dated = False  # Whether the end of a sleep is calendar time.
@@ -207,6 +211,11 @@ class Step:
     def needs_worker(self) -> bool:
         """Whether it is an open function that does not wait for the end of a backoff."""
         return self.attempts is not None and self.status is OPEN and not self.order
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether it is an open function that waits for a resume."""
+        return self.order == PAUSED and self.status is OPEN
 
     @property
     def is_dependency(self) -> bool:
@@ -477,7 +486,7 @@ class Steps:
         return [
             step
             for step in self.open_steps()
-            if step.attempts is not None and step.order and not step.attempts.waits_for_limit
+            if step.attempts is not None and step.order > 0 and not step.attempts.waits_for_limit
         ]
 
     def interrupted_steps(self) -> list[Step]:

@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from quorate.base.values.new_task import NO_EXTRAS, without_defaults
-from quorate.base.values.rule_versions import FILTERS_FROM, INCIDENTS_FROM
+from quorate.base.values.rule_versions import FILTERS_FROM, INCIDENTS_FROM, PAUSED_STEPS_FROM
 from quorate.cluster.state_machine.former_rules.former_error_filter import FormerErrorFilter
 from quorate.cluster.state_machine.model import BLOCKED, FINAL, TaskStatus
+from quorate.cluster.state_machine.records import pauses
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.tasks import Task, steps_of, tenant_of
 
@@ -17,9 +18,9 @@ Pair = tuple[str, str]
 # Positions among the packed values.
 _ERROR = 10  # A log has at least the values before this one.
 _STORED_MIN = 15  # A snapshot has at least this many.
-_FORMER_GROUP = 21  # Here follow a group, a code, `skips_children` and a step.
+_FORMER_GROUP = 21  # Here follow a group, a code, `skips_children`, a step and the later fields.
 _PACKED_DEFAULTS: tuple[Any, ...] = (
-    *[None] * 8, (), *[None] * 10, False, (), None, None, False, None,
+    *[None] * 8, (), *[None] * 10, False, (), None, None, False, None, False, False,
 )  # fmt: skip
 
 
@@ -55,20 +56,22 @@ class TaskFilter(NamedTuple):
     is_damaged: bool = False
     arguments: tuple[Pair, ...] = ()  # Names and values: see `argument_search.py`.
     skips_children: bool = False
+    has_pause: bool = False  # See `pauses.py`.
+    takes_paused: bool = False  # Whether a task that has a pause matches in spite of `status`.
 
     @classmethod
     def of_plain(cls, values: Sequence[Any]) -> TaskFilter:
         """Build a filter from unpacked *values*."""
         packed = [*values, *_PACKED_DEFAULTS[len(values) :]]
         fields = packed[:_FORMER_GROUP]
-        group, code, skips_children, step = packed[_FORMER_GROUP:]
+        group, code, skips_children, step, *later = packed[_FORMER_GROUP:]
         status, error = fields[0], fields[_ERROR]
         fields[0] = None if status is None else TaskStatus(status)
         if isinstance(error, tuple | list):
             fields[_ERROR] = ErrorFilter(*error)
         elif (former := FormerErrorFilter(error, group, code, step)) != FormerErrorFilter():
             fields[_ERROR] = former
-        return cls._make([*fields, skips_children])
+        return cls._make([*fields, skips_children, *later])
 
     @property
     def plain(self) -> tuple[Any, ...]:
@@ -87,7 +90,7 @@ class TaskFilter(NamedTuple):
             error if isinstance(error, FormerErrorFilter) else (error, None, None, None)
         )
         fields = *self[:_ERROR], first, *self[_ERROR + 1 : _FORMER_GROUP]
-        values = *fields, group, code, self.skips_children, step
+        values = *fields, group, code, self.skips_children, step, self.has_pause, self.takes_paused
         return without_defaults(values, _PACKED_DEFAULTS, keep=keep)
 
     def in_wall_time(self, calendar_offset_ms: int) -> TaskFilter:
@@ -107,13 +110,16 @@ class TaskFilter(NamedTuple):
     @property
     def since(self) -> int:
         """The first version of the rules in which an action can have this filter."""
+        if self.has_pause or self.takes_paused:
+            return PAUSED_STEPS_FROM
         since = INCIDENTS_FROM if self.arguments or self.skips_children else FILTERS_FROM
         return since if self.error is None else max(since, self.error.since)
 
     @property
     def surcharge(self) -> int:
         """What `select` may cost for each task, beyond the one unit of a simple filter."""
-        return 3 if len(self.meta) > 1 or self.signal is not None or self.needs_limit else 0
+        is_slow = self.signal is not None or self.needs_limit or self.has_pause or self.takes_paused
+        return 3 if len(self.meta) > 1 or is_slow else 0
 
     def select(self, tasks: Sequence[Task]) -> Sequence[Task]:
         """The tasks that match every field except those for content and errors, in order.
@@ -123,7 +129,7 @@ class TaskFilter(NamedTuple):
         """
         status, queue, type_, worker_id = self[:4]
         if status is not None:
-            tasks = [task for task in tasks if task.status is status]
+            tasks = self._with_status(tasks, status)
         if queue is not None:
             tasks = [task for task in tasks if task.spec.queue == queue]
         if type_ is not None:
@@ -151,10 +157,17 @@ class TaskFilter(NamedTuple):
             ]
         return () if self.is_damaged else self._in_time(self._in_workflow(tasks))
 
+    def _with_status(self, tasks: Sequence[Task], status: TaskStatus) -> Sequence[Task]:
+        if self.takes_paused:
+            return [task for task in tasks if task.status is status or pauses.has_pause(task)]
+        return [task for task in tasks if task.status is status]
+
     def _in_workflow(self, tasks: Sequence[Task]) -> Sequence[Task]:
         parent, signal = self.parent, self.signal
         if self.skips_children:
             tasks = [task for task in tasks if not task.spec.is_child]
+        if self.has_pause:
+            tasks = [task for task in tasks if pauses.has_pause(task)]
         if parent is not None:
             tasks = [task for task in tasks if (task.extras or NO_EXTRAS).parent == parent]
         if signal is not None:

@@ -57,7 +57,7 @@ class Page:
     def may_have(self, filter_: TaskFilter) -> bool:
         """False if no task on this page matches; True if one may match."""
         return (
-            (filter_.status is None or self.statuses[filter_.status] > 0)
+            (filter_.status is None or filter_.takes_paused or self.statuses[filter_.status] > 0)
             and (filter_.queue is None or filter_.queue in self.queues)
             and (filter_.type is None or filter_.type in self.types)
             and self._overlaps_period(filter_)
@@ -74,13 +74,15 @@ class Page:
 class Listing:
     """All pages that contain tasks."""
 
-    __slots__ = ("_order", "_pages", "causes", "children", "failed_children")
+    __slots__ = ("_order", "_pages", "causes", "children", "failed_children", "paused")
 
     def __init__(self) -> None:
         self._pages: dict[int, Page] = {}
         self._order: Ordered[Page] = Ordered(_number)
         self.children: dict[str, list[Task]] = {}  # In order, by the id of their parent.
         self.failed_children: dict[int, Task] = {}  # By number, in no particular order.
+        # The number of pauses of each task that has one itself, in no particular order.
+        self.paused: dict[Task, int] = {}
         # What queries have computed for failed and retrying tasks, by number. No rule may use it.
         self.causes: dict[int, Cause] = {}
 
@@ -194,8 +196,14 @@ class Listing:
         if task.status is FAILED and task.spec.is_child:
             self.failed_children[task.number] = task
 
+    def count_pause(self, task: Task, change: int) -> None:
+        """Count a pause of *task* that begins (1) or ends (-1): see `pauses.py`."""
+        if left := self.paused.pop(task, 0) + change:
+            self.paused[task] = left
+
     def drain(self) -> Iterator[None]:
         """Remove all tasks, one page per step."""
+        self.paused.clear()
         self.failed_children.clear()  # This frees no task, because the pages still have them.
         yield from self._order.drain()
         while self.children:

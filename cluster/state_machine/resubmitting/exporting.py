@@ -169,7 +169,7 @@ def _run(state: State, task: Task, steps: Steps, *, goes_on: bool) -> SavedRun:
 
 def _step(state: State, task: Task, step: Step) -> SavedStep:
     outcome, attempts = step.outcome or StepOutcome(), step.attempts
-    is_backoff = attempts is not None and step.order and not attempts.waits_for_limit
+    is_backoff = attempts is not None and step.order > 0 and not attempts.waits_for_limit
     until_ms = due_ms(step.order) if step.kind is StepKind.SLEEP or is_backoff else None
     return SavedStep(
         owner=task.id,

@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.registry import UPKEEP, handles
+from quorate.cluster.state_machine.schedules import paused_runs
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
@@ -108,15 +109,19 @@ def take_due(state: State) -> bool:
         return False
     state.last_schedule = schedule.name
     state.units_left = max(state.units_left - UNITS + 1, 1)  # The caller subtracts one more unit.
+    had_only_paused_runs = schedule.has_only_paused_runs
+    paused_runs.review(state, schedule.name)
     postponed_ms = schedule.postponed_ms
-    if postponed_ms is None or state.of(Schedules).is_busy(schedule.name):
+    if had_only_paused_runs and not schedule.has_only_paused_runs:
+        pass  # A run was resumed. The timer may have been that of a postponed occurrence.
+    elif postponed_ms is None or state.of(Schedules).is_busy(schedule):
         _take_next(state, schedule, now_ms)  # No postponed occurrence can run now.
     elif _skip_if_refused(state, schedule) or _submit(state, schedule, postponed_ms, now_ms):
         if postponed_ms == schedule.queued_ms:  # It is handled, so drop it from where it waited.
             schedule.queued_ms = None
         else:
             schedule.backlog = schedule.backlog[1:]
-    state.of(Schedules).refresh(schedule)
+    paused_runs.review(state, schedule.name)
     state.last_schedule = ""
     return True
 
@@ -183,7 +188,7 @@ def _take(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> 
     overlap = schedule.definition.overlap
     if _skip_if_refused(state, schedule):  # First, so that no task is cancelled in vain.
         return True
-    if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule.name):
+    if overlap is Overlap.ALLOW or not state.of(Schedules).is_busy(schedule):
         return _submit(state, schedule, occurrence_ms, now_ms)
     if _has_backlog(state, schedule) and state.machine_version >= WAITING_RUNS_FROM:
         _join_backlog(state, schedule, occurrence_ms)
@@ -233,7 +238,8 @@ def _cancel_open(state: State, schedule: Schedule) -> None:
     tasks = state.tables.tasks
     open_ids = state.of(Schedules).open_tasks.get(schedule.name, ())
     for task_id in sorted(open_ids, key=lambda task_id: tasks[task_id].number):
-        cancel_requests.cancel(state, Cancel(task_id))
+        if not paused_runs.is_stalled(tasks[task_id]):
+            cancel_requests.cancel(state, Cancel(task_id))
 
 
 def _submit(state: State, schedule: Schedule, occurrence_ms: int, now_ms: int) -> bool:

@@ -20,7 +20,7 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.schedules import due_occurrences
+from quorate.cluster.state_machine.schedules import due_occurrences, paused_runs
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules
 from quorate.cluster.state_machine.schedules.sizes import schedule_bytes
 from quorate.cluster.state_machine.state import State
@@ -28,7 +28,10 @@ from quorate.cluster.state_machine.state import State
 # The counters of all schedules. Add new ones only at the end.
 COUNTS = ("newest_number", "submitted_ever", "missed_ever", "skipped_ever")
 _SCHEDULES = Layout(
-    Schedule, last={3: "skipped", 10: "backlog"}, derived=("timer", "owners"), namespace_at=0
+    Schedule,
+    last={3: "skipped", 10: "backlog", 12: "skipped_in_row"},
+    derived=("timer", "owners"),
+    namespace_at=0,
 )
 
 
@@ -61,6 +64,7 @@ def _task_opened(state: State, task: Task) -> None:
 def _task_ended(state: State, task: Task) -> None:
     if task.spec.schedule is not None:
         state.of(Schedules).task_ended(task)
+        paused_runs.review(state, task.spec.schedule)
 
 
 def _overrun_changed(state: State, spec: TaskSpec, change: int) -> None:

@@ -120,6 +120,7 @@ class Schedule:
     resumed_by: str | None = None  # The `RunSchedule.task_id` that has resumed `last_task_id`.
     paused_until_ms: int = 0  # The occurrences up to this time are missed because of a pause.
     skipped_in_row: int = 0  # Those of `skipped` since the last task was submitted.
+    has_only_paused_runs: bool = False  # When it last looked: see `paused_runs.py`.
     # The calendar time at which the schedule is next due, encoded by `due_key`.
     timer: int | None = None
     owners: tuple[str, ...] = ()  # See `owners/records.py`. `owners/part.py` stores them.
@@ -266,13 +267,17 @@ class Schedules:
         """Compute the value that `schedule.timer` should have."""
         if schedule.is_paused:
             return None
-        if schedule.postponed_ms is not None and not self.is_busy(schedule.name):
+        if schedule.postponed_ms is not None and not self.is_busy(schedule):
             return due_key(schedule.held_until_ms, schedule.number)
         if schedule.is_behind or not schedule.occurrences:
             return None
         return due_key(max(_start_ms(schedule), schedule.held_until_ms), schedule.number)
 
-    def is_busy(self, key: str) -> bool:
+    def is_busy(self, schedule: Schedule) -> bool:
+        """Whether the next task of *schedule* would overlap with an earlier one."""
+        return self.has_runs(schedule.name) and not schedule.has_only_paused_runs
+
+    def has_runs(self, key: str) -> bool:
         """Whether a schedule has an unfinished task, or a run that has timed out but goes on."""
         return key in self.open_tasks or key in self.overruns
 

@@ -138,6 +138,8 @@ class Fail(Command[Accepted | Refused]):
     has_crashed: bool = field(default=False, metadata={"since": 5})
     # Whether the task's batch has failed as a whole, so that another item may be the cause.
     is_of_batch: bool = field(default=False, metadata={"since": 5})
+    # Without `retry`: whether the worker has found a mistake, and the handler has not given up.
+    is_mistake: bool = field(default=False, metadata={"since": 13})
 
     @property
     def chooses_retry(self) -> bool:
@@ -228,6 +230,7 @@ class Retry(Command[Accepted | Refused]):
     content_type: str | None = field(default=None, metadata={"since": 12})
     # Whether a task without steps loses its checkpoint.
     from_start: bool = field(default=False, metadata={"since": 13})
+    failed: tuple[str, ...] = field(default=(), metadata={"since": 13})  # See `unpausing.py`.
 
     @classmethod
     def resuming(
@@ -259,7 +262,7 @@ class Retry(Command[Accepted | Refused]):
     @property
     def settled(self) -> dict[str, str]:
         """The names of the steps that it settles, each with its field in the request."""
-        fields = {name: "results" for name, _ in self.results}
+        fields = {name: "results" for name, _ in self.results} | dict.fromkeys(self.failed, "fail")
         return fields | dict.fromkeys(self.past, "past") | dict.fromkeys(self.accepted, "accept")
 
 

@@ -26,7 +26,7 @@ from quorate.base.values.rule_versions import (
     THIRD_REPLAY_FROM,
     WHOLE_LEASES_FROM,
 )
-from quorate.base.values.step_values import FIFTH_REPLAY, SECOND_REPLAY, StepPage
+from quorate.base.values.step_values import FIFTH_REPLAY, SECOND_REPLAY, SIXTH_REPLAY, StepPage
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.commands import Refusal, Refused
 from quorate.cluster.state_machine.flow_control import usage
@@ -58,6 +58,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once, durations, transitions
 from quorate.cluster.state_machine.workflows.steps import (
     headroom,
+    pausing,
     step_output,
     step_pages,
     step_retries,
@@ -398,6 +399,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
     extras = task.extras or NO_EXTRAS
     run = task.run
     assert run is not None, "a leased task must have a Run record"
+    replay = spec.plain.replay if spec.has_steps else max(SECOND_REPLAY, worker.replay)
     values = (  # The fields of `Lease`, in their order.
         task.id,
         token,
@@ -425,7 +427,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         extras.depends_on,
         extras.parent,
         payloads.size_of(task.payload) if spec.plain.is_large else None,
-        spec.plain.replay if spec.has_steps else max(SECOND_REPLAY, worker.replay),
+        replay,
         None if run.item is None else _place_in_batch(task, run, token),
         run.other_code_was_cut_off,
         spec.tenant or extras.origin_tenant,
@@ -435,6 +437,8 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         None if task.id[14:15] == "7" else task.created.wall_ms + state.calendar_offset_ms,
         False,  # lacks_space
         spec.plain.is_at_most_once,
+        spec.plain.pauses,
+        replay >= SIXTH_REPLAY and pausing.is_stated(state, spec.plain),
     )
     return _new(Lease, values)
 

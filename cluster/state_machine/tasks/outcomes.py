@@ -62,6 +62,7 @@ from quorate.cluster.state_machine.tasks.commands import (
     Report,
 )
 from quorate.cluster.state_machine.workflows.steps import (
+    pausing,
     signal_reads,
     step_attempts,
     step_failures,
@@ -83,8 +84,9 @@ def fail_attempt(
     may_retry: bool,
     worker_id: str | None,
     chosen_ms: int | None = None,
+    is_mistake: bool = False,
 ) -> None:
-    """Count a failed run, and retry the task or make it a dead letter.
+    """Count a failed run, and retry the task or give up on it.
 
     The run's lease must already have ended. If cancellation was requested, the task is cancelled
     and the run is not counted. *chosen_ms* replaces the task's backoff.
@@ -94,6 +96,8 @@ def fail_attempt(
     if ends_cancelled(task, run):
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id, error=error)
         return
+    if task.spec.plain.pauses:
+        pausing.obey_type(state, task)
     # If the handler has refused a retry that the task would get, the cause is not its worker.
     is_chosen = not may_retry and task.spec.policy.max_attempts > 1
     blames_worker = not is_chosen or state.machine_version < LAST_ATTEMPTS_FROM
@@ -102,6 +106,9 @@ def fail_attempt(
     is_last = not may_retry or run.attempts >= task.spec.policy.max_attempts
     if is_last and run.cancel_requested and step_retries.overtakes_failures(state, task):
         run.attempts, chosen_ms = run.attempts - 1, 0  # The next run gets the cancel instead.
+    elif is_last and task.spec.plain.pauses and (may_retry or is_mistake):
+        pausing.pause_child(state, task, error, worker_id)
+        return
     elif is_last:
         transitions.finish(
             state, task, TaskStatus.FAILED, worker_id=worker_id, attempt=run.attempts, error=error
@@ -225,7 +232,7 @@ def fail_unstarted(
 
     For the retry, `scheduler.py` prefers other workers, because they may run a different version of
     the code. The run does not count as an attempt, but after `UNSTARTED_MAX` such runs in a row the
-    task becomes a dead letter.
+    task fails or pauses.
     """
     run = transitions.run_of(state, task)
     counting.start_refused(state, task, run)
@@ -242,7 +249,10 @@ def fail_unstarted(
     attempt = run.attempts + 1
     if times >= UNSTARTED_MAX:
         error = f"workers have tried {times} times to start the task; last error: {error}"
-        transitions.finish(state, task, TaskStatus.FAILED, worker_id, attempt, error)
+        if task.spec.plain.pauses:
+            pausing.pause_child(state, task, error, worker_id)
+        else:
+            transitions.finish(state, task, TaskStatus.FAILED, worker_id, attempt, error)
         return
     transitions.set_error(state, run, error)
     delay_ms = backoff_ms(UNSTARTED_BACKOFF, task_id=task.id, attempt=times)
@@ -344,6 +354,18 @@ def _accept(state: State, task: Task, run: TaskRun, result: Payload, content_typ
     worker_id = end_run(state, task, run)
     durations.add_run(state, task, run, has_failed=False)
     streaks.succeeded(state, task, worker_id)
+    complete_with(state, task, run, result, content_type, worker_id)
+
+
+def complete_with(
+    state: State,
+    task: Task,
+    run: TaskRun,
+    result: Payload,
+    content_type: str,
+    worker_id: str | None,
+) -> None:
+    """End a task that has no lease with this *result*."""
     run.result = result
     state.bytes_used += sizes.blob_bytes(result) + len(payloads.unset_of(content_type))
     if not isinstance(result, bytes):
@@ -428,6 +450,8 @@ def _accept_failure(state: State, task: Task, run: TaskRun, command: Fail) -> No
         fail_unstarted(state, task, error, worker_id=worker_id, chosen_ms=chosen_ms)
     elif command.has_crashed and command.retry:
         cut_off(state, task, error, worker_id)
+    elif command.is_mistake and task.spec.plain.pauses:
+        fail_attempt(state, task, error, may_retry=False, worker_id=worker_id, is_mistake=True)
     elif not command.is_of_batch or not fail_with_batch(
         state, task, error, may_retry=command.retry, worker_id=worker_id, chosen_ms=chosen_ms
     ):

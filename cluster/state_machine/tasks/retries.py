@@ -14,6 +14,7 @@ from quorate.base.values.rule_versions import (
     FORWARD_RESUME_FROM,
     KEPT_CHECKPOINTS_FROM,
     LONGER_TIMEOUTS_FROM,
+    PAUSED_STEPS_FROM,
     RESUME_FROM,
     SAFE_RESUME_FROM,
     SETTLING_FROM,
@@ -29,7 +30,7 @@ from quorate.cluster.state_machine.former_rules import former_resumes
 from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
-from quorate.cluster.state_machine.records import disk_use, keys, sizes
+from quorate.cluster.state_machine.records import disk_use, keys, pauses, sizes
 from quorate.cluster.state_machine.records.steps import Step, Steps
 from quorate.cluster.state_machine.records.tasks import (
     Task,
@@ -51,6 +52,7 @@ from quorate.cluster.state_machine.tasks import (
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
 from quorate.cluster.state_machine.type_options.records import OptionsByType
+from quorate.cluster.state_machine.workflows import unpausing
 from quorate.cluster.state_machine.workflows.records import RESUMES_DEPENDANT, KeptChildren, Release
 from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
@@ -91,6 +93,8 @@ def retry(state: State, command: Retry) -> Accepted | Refused:
         return too_early(state.machine_version, "settling a step", SETTLING_FROM)
     if command.from_start and state.machine_version < KEPT_CHECKPOINTS_FROM:
         return too_early(state.machine_version, "this option of a resume", KEPT_CHECKPOINTS_FROM)
+    if command.failed and state.machine_version < PAUSED_STEPS_FROM:
+        return too_early(state.machine_version, "failing a step", PAUSED_STEPS_FROM)
     task = lookups.named_task(state, command.task_id)
     if task is None:
         return leases.unknown(command.task_id)
@@ -110,16 +114,12 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
             f"task {task.id} is a workflow, whose steps depend on its checkpoint. To start over,"
             f" name a step: quorate resume {task.id} --from STEP --new-keys",
         )
+    if pauses.has_pause(task):
+        return unpausing.refusal(task, command) or Path([])
     if settling.is_in_place(task, command):
-        return _refuse_settling(task, command) or Path([])
+        return refuse_settling(task, command) or Path([])
     if task.status not in RETRYABLE:
-        task_steps = steps_of(task)
-        detail = (
-            f"task {task.id} is {task.status}: only a failed, cancelled or expired one is resumed"
-        )
-        if task_steps is not None and task_steps.failed and task_steps.children:
-            detail += f". To resume its failed children: quorate resume --parent {task.id}"
-        return Refused(Refusal.NOT_RETRYABLE, detail, ("not_retryable", task.id, task.status))
+        return _refuse_status(state, task)
     named_step = next(iter(command.settled), command.from_step)
     if objection := dormancy.objection(state, task, named_step):
         return Refused(Refusal.NOT_RETRYABLE, objection)
@@ -134,7 +134,7 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     start = start_of(task, command)
     if command.from_step is not None and start is None:
         return unknown_step(task, command.from_step)
-    if command.settled and (refused := _refuse_settling(task, command)):
+    if command.settled and (refused := refuse_settling(task, command)):
         return refused
     is_safe = command.is_resume and state.machine_version >= SAFE_RESUME_FROM
     if is_safe:
@@ -149,16 +149,27 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     return path if isinstance(path, Path) else Refused(Refusal.NOT_RETRYABLE, path.message(task.id))
 
 
+def _refuse_status(state: State, task: Task) -> Refused:
+    task_steps = steps_of(task)
+    detail = f"task {task.id} is {task.status}: only a failed, cancelled or expired one is resumed"
+    if state.machine_version >= PAUSED_STEPS_FROM:
+        detail += ", or one that is paused"
+    if task_steps is not None and task_steps.failed and task_steps.children:
+        detail += f". To resume its failed children: quorate resume --parent {task.id}"
+    return Refused(Refusal.NOT_RETRYABLE, detail, ("not_retryable", task.id, task.status))
+
+
 def lost_steps(task: Task, command: Retry) -> list[Step]:
     """The steps that the resume *command* discards."""
-    if settling.is_in_place(task, command):
+    if settling.is_in_place(task, command) or pauses.has_pause(task):
         return []
     start = start_of(task, command)
     lost = step_losses.resumed_steps(task, start, goes_forward=command.goes_forward)
     return lost + settling.lost_in_passing(task, command)
 
 
-def _refuse_settling(task: Task, command: Retry) -> Refused | None:
+def refuse_settling(task: Task, command: Retry) -> Refused | None:
+    """Why *command* cannot settle the steps that it names, none of which is paused."""
     for name, field in command.settled.items():
         if (steps_of(task) or Steps(0)).named(name) is None:
             return unknown_step(task, name, field)
@@ -204,6 +215,10 @@ def carry_out(
     is_by_id: bool = False,
 ) -> Refused | None:
     """Retry a task that has passed `check`, unless the cluster has no space for it."""
+    if pauses.has_pause(task):
+        if command.from_start:
+            _forget_progress(state, transitions.run_of(state, task))
+        return unpausing.carry_out(state, relatives, task, command)
     if not command.settled:
         return _start_again(state, relatives, task, path, command, is_by_id=is_by_id)
     settlement = settling.plan(task, command)
@@ -397,12 +412,12 @@ def _open(state: State, task: Task, run: TaskRun) -> None:
     if not task.spec.has_steps:
         _forget_work(state, task, run)
     state.task_opened(task)
-    _lengthen_timeout(state, task)
+    lengthen_timeout(state, task)
     if not has_kept_children:
         transitions.keep_children_until(state, task, NEVER, is_retryable=True)
 
 
-def _lengthen_timeout(state: State, task: Task) -> None:
+def lengthen_timeout(state: State, task: Task) -> None:
     """Give *task* its type's present timeout if that is longer, because it may be the fix."""
     spec, options = task.spec.plain, state.of(OptionsByType).get(task.spec.type)
     own_ms, type_ms = spec.policy.timeout_ms, None if options is None else options.timeout_ms

@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_canc
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
-from quorate.cluster.state_machine.workflows.steps import step_attempts
+from quorate.cluster.state_machine.workflows.steps import pausing, step_attempts
 
 LOSSES_SUSPECTED = 2  # A task becomes a suspect when it has lost this many workers in a row.
 # The same for a worker whose handlers run in child processes. They seldom crash the worker itself,
@@ -84,7 +84,10 @@ def lose_delivery(state: State, task: Task, run: TaskRun) -> None:
         return
     if verdict is not None and not ends_cancelled(task, run):
         worker = leases.take_back(state, task)
-        transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=verdict)
+        if task.spec.plain.pauses:
+            pausing.pause_child(state, task, verdict, worker.id)
+        else:
+            transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=verdict)
         run.is_suspect = True  # If a user retries the dead letter, it is on trial from the start.
         run.suspects_max = 0
         return

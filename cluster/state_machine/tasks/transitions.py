@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.model import (
     due_key,
     sort_key_of,
 )
-from quorate.cluster.state_machine.records import keys, sizes
+from quorate.cluster.state_machine.records import keys, pauses, sizes
 from quorate.cluster.state_machine.records.ready.gathering import is_gathering
 from quorate.cluster.state_machine.records.steps import Step, children_of
 from quorate.cluster.state_machine.records.tasks import (
@@ -215,11 +215,14 @@ def drop_timer(state: State, task: Task) -> None:
 def timer_of(task: Task) -> int | None:
     """Compute the value that `task.timer` should have."""
     status = task.status
-    if status is PROCESSING or status is BLOCKED or (status is FAILED and is_dead_letter(task)):
+    if status is PROCESSING or (status is FAILED and is_dead_letter(task)):
         # Running tasks use `TaskRun.timeout` instead of a timer. Dead letters do not expire.
         return None
     if status is PENDING:
         due_ms = task.expires_at_ms
+    elif status is BLOCKED:
+        may_expire = task.expires_at_ms is not None and pauses.is_paused_child(task)
+        due_ms = task.expires_at_ms if may_expire else None
     elif status is SCHEDULED:
         due_ms = task.run_at_ms
     elif status is RETRYING:

@@ -60,6 +60,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     dependencies,
     family,
     headroom,
+    pausing,
     settling,
     step_attempts,
     step_limits,
@@ -337,9 +338,10 @@ def _add(
     if not (command.continues or all(new.cancel or new.name in known for new in new_steps)):
         _keep_failures(task_steps, command, is_too_late=is_too_late)
     adjacent_children: list[tuple[Step, NewTask]] = []  # They are added together.
+    unpausable = {new.name: None for new in new_steps if not new.may_pause}
     for new in new_steps:
         if adjacent_children and new.task is None:
-            children.add(state, ancestors, adjacent_children, resumed)
+            children.add(state, ancestors, adjacent_children, resumed, unpausable)
             adjacent_children = []
         step = known.get(new.name) or _step(state, new)
         step.code_version = run.code_version
@@ -355,16 +357,17 @@ def _add(
         elif new.attempt is None:
             _end_function(state, task, step, new, command.content_type)
         elif new.error is not None:
-            _fail_attempt(state, task, step, new.attempt, new.error)
+            _fail_attempt(state, task, step, new, new.attempt)
         else:
-            _begin_attempt(state, task, step, new.attempt, command.lease_token)
+            options = pausing.options_of(state, task, new.attempt, may_pause=new.may_pause)
+            _begin_attempt(state, task, step, options, command.lease_token)
             # A start gets an event only if it must wait, or has made the task a workflow. Nothing
             # else would show that the rules for workflows apply from now on.
             if was_workflow and not step.order:
                 continue
         steps.announce(state, task, step)
     if adjacent_children:
-        children.add(state, ancestors, adjacent_children, resumed)
+        children.add(state, ancestors, adjacent_children, resumed, unpausable)
     task_steps.was_cut_off = False
 
 
@@ -384,20 +387,19 @@ def _end_function(state: State, task: Task, step: Step, new: NewStep, content_ty
             result = state.store(content) if owner is None else uploads.take(state, owner, content)
         status, outcome = _COMPLETED, _new(StepOutcome, (result, content_type, None, None))
     else:
-        exception = None if new.exception is None else state.store(new.exception)
-        status, outcome = StepStatus.FAILED, StepOutcome(error=new.error, exception=exception)
+        status, outcome = StepStatus.FAILED, _failure_of(state, new)
     if step.added:  # It is stored already, as an open step.
         steps.end(state, task, step, status, outcome)
     else:
         steps.add_ended(state, task, step, status, outcome)
 
 
-def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token: int) -> None:
+def _begin_attempt(state: State, task: Task, step: Step, new: Attempts, token: int) -> None:
     """Store that the lease *token* begins an attempt, or that the attempt waits for its limits."""
     before = step.attempts or NO_ATTEMPTS
     has_counted, turn_ms = False, 0
     values = new.max_attempts, new.backoff, before.failed, token, before.ended_ms, has_counted
-    attempts: Attempts = _new(Attempts, (*values, new.limits, turn_ms))
+    attempts: Attempts = _new(Attempts, (*values, new.limits, turn_ms, new.pauses))
     order = 0
     if new.limits:
         has_waited = before.turn_ms != 0
@@ -422,14 +424,22 @@ def _begin_attempt(state: State, task: Task, step: Step, new: NewAttempt, token:
     steps.add_open(state, task, step)
 
 
-def _fail_attempt(state: State, task: Task, step: Step, new: NewAttempt, error: str) -> None:
+def _fail_attempt(state: State, task: Task, step: Step, new: NewStep, attempt: NewAttempt) -> None:
     if not step.added:
         step.attempts = NO_ATTEMPTS
         steps.add_open(state, task, step)
-    options = Attempts(new.max_attempts, new.backoff, limits=new.limits)
-    attempts = options.after(new.number, state.now.wall_ms, counts=new.counts)
-    wait_ms = step_attempts.delay_ms(task, attempts, new.retry_after_ms)
-    step_attempts.back_off(state, task, step, attempts, error, wait_ms)
+    options = pausing.options_of(state, task, attempt, may_pause=new.may_pause)
+    attempts = options.after(attempt.number, state.now.wall_ms, counts=attempt.counts)
+    if attempts.pauses and attempts.has_counted and attempts.failed >= attempts.max_attempts:
+        pausing.pause_function(state, task, step, attempts, _failure_of(state, new))
+        return
+    wait_ms = step_attempts.delay_ms(task, attempts, attempt.retry_after_ms)
+    step_attempts.back_off(state, task, step, attempts, new.error or "", wait_ms)
+
+
+def _failure_of(state: State, new: NewStep) -> StepOutcome:
+    exception = None if new.exception is None else state.store(new.exception)
+    return StepOutcome(error=new.error, exception=exception)
 
 
 def _has_missed_cancellation(task_steps: Steps, command: AddSteps) -> bool:

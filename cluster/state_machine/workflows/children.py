@@ -39,6 +39,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     erased_children,
     forwarding,
     holds,
+    pausing,
     resumable_children,
     step_losses,
     step_output,
@@ -99,10 +100,12 @@ def add(
     ancestors: list[Task],
     pairs: list[tuple[Step, NewTask]],
     resumed: dict[str, Task | None],
+    unpausable: dict[str, None],
 ) -> None:
     """Add each step with its child to the parent, `ancestors[0]`. No limit of a queue applies.
 
-    The steps in *resumed* get those earlier children instead of new ones.
+    The steps in *resumed* get those earlier children instead of new ones. The children of the steps
+    in *unpausable* fail after their attempts, even if nobody has stated those.
     """
     parent = ancestors[0]
     parent_steps = steps.of(state, parent)
@@ -112,6 +115,9 @@ def add(
     if state.of(Maintenance).refused_types:
         pairs = [(step, new) for step, new in pairs if not _fail_refused(state, parent, step, new)]
     new_tasks = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, pairs)))
+    if pausing.applies_to(state, parent):
+        may_pause = [step.name not in unpausable for step, _ in pairs]
+        new_tasks = pausing.for_children(state, new_tasks, may_pause)
     accepted, replaced = [], []
     resumed_children: list[Task] = []
     for (step, _), new in zip(pairs, new_tasks, strict=True):

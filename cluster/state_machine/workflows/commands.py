@@ -45,6 +45,7 @@ class NewStep(NamedTuple):
     attempt: NewAttempt | None = None  # The attempt begins, or has failed if `error` is set.
     is_uncertain: bool = False  # With `error`, since version 6.
     uploaded_by: str | None = None  # Since version 6. As in `Complete`, `result` is then a ticket.
+    may_pause: bool = True  # Since version 13. If false, it fails after its task's attempts.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> NewStep:

@@ -64,13 +64,14 @@ from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancel_requests, restoring, transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
-from quorate.cluster.state_machine.workflows import dependants
+from quorate.cluster.state_machine.workflows import dependants, unpausing
 from quorate.cluster.state_machine.workflows.records import (
     ASKS_PARENT,
     CANCELS,
     KEEPS_DEPENDANT,
     NOTES_DEPENDANT,
     REPORTS,
+    UNPAUSES,
     KeptChildren,
     Release,
 )
@@ -247,6 +248,9 @@ def _release_next(state: State) -> bool:
         dependants.note(state, child, release.child, release.parent)
     elif release.action == ASKS_PARENT:
         _answer_child(state, child, release.child, release.parent)
+    elif release.action == UNPAUSES:
+        if child is not None:
+            unpausing.try_again(state, child)
     elif release.action in ("", CANCELS, REPORTS):
         is_own = child is not None and (child.extras or NO_EXTRAS).parent == release.parent
         _change_child(state, child if is_own else None, release)

@@ -19,7 +19,7 @@ from quorate.cluster.state_machine.parts import (
     Urgency,
     batches,
 )
-from quorate.cluster.state_machine.records import sizes, step_rows
+from quorate.cluster.state_machine.records import pauses, sizes, step_rows
 from quorate.cluster.state_machine.records.steps import (
     SharedOutcome,
     StepOutcome,
@@ -32,7 +32,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.workflows import endings
 from quorate.cluster.state_machine.workflows.records import Cancellation, Ending, Workflows
-from quorate.cluster.state_machine.workflows.steps import steps
+from quorate.cluster.state_machine.workflows.steps import pausing, steps
 
 _FREED_A_STEP: Final = 1_000  # `_free` pauses after this much work. A task or a step counts as 1.
 _RECORD_WORK: Final = 5  # The work of freeing a `Steps` record itself.
@@ -95,6 +95,8 @@ def _load_steps(loading: Loading, *rows: Row) -> None:
         current.task = loading.state.tables.tasks[task_id]
         current.steps = step_rows.of_head(head)
         transitions.run_of(loading.state, current.task).steps = current.steps
+        if pauses.is_paused_child(current.task):
+            pausing.count_paused_child(loading.state, current.task)
 
 
 def _load_step(loading: Loading, task: Task, task_steps: Steps, row: Row) -> None:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from quorate.base.values.new_task import TaskSpec
 from quorate.cluster.state_machine.queue_patterns import Patterns
 from quorate.cluster.state_machine.records.sources import Source
-from quorate.cluster.state_machine.records.steps import SharedOutcome, Step, StepOutcome
+from quorate.cluster.state_machine.records.steps import PAUSED, SharedOutcome, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.sorted_records import Ordered
 
@@ -41,6 +41,7 @@ class Cancellation(NamedTuple):
 CANCELS: Final = "cancel"  # A person has cancelled an ancestor: see `tasks/cancel_requests.py`.
 REPORTS: Final = "report"  # It ends the parent's open step, if the child has ended or is gone.
 ASKS_PARENT: Final = "ask"  # Its task is a parent, one of whose children has ended.
+UNPAUSES: Final = "unpause"  # A person has resumed an ancestor: see `unpausing.py`.
 # The next three are about a dependency and its dependant: see `dependants.py`.
 NOTES_DEPENDANT: Final = "note"
 KEEPS_DEPENDANT: Final = "keep"
@@ -99,7 +100,7 @@ class Workflows:
 
         # The indexes have only open steps. A step is in exactly one of `sleeps`, `dated` and
         # `dependants` if its `owner` is set, and otherwise in none. Meanwhile, its `order` must
-        # not change.
+        # not change. A paused function has an owner too, and counts in `Listing.paused`.
         self.sleeps: Ordered[Step] = Ordered(_by_order)  # Backoffs, and sleeps in wall time.
         self.dated: Ordered[Step] = Ordered(_by_order)  # Sleeps in calendar time.
         self.backoffs: dict[Step, None] = {}  # The functions in `sleeps`, in any order.
@@ -130,7 +131,10 @@ class Workflows:
         """
         if step.needs_worker:
             return
-        if step.task_id is None:
+        if step.order == PAUSED:
+            step.owner = task
+            task.spec.tables.listing.count_pause(task, 1)
+        elif step.task_id is None:
             step.owner = task
             (self.dated if step.is_dated else self.sleeps).add(step)
             if step.attempts is not None:
@@ -148,6 +152,9 @@ class Workflows:
         if task is None:
             return
         step.owner = None
+        if step.order == PAUSED:
+            task.spec.tables.listing.count_pause(task, -1)
+            return
         if step.task_id is None:
             (self.dated if step.is_dated else self.sleeps).remove(step)
             self.backoffs.pop(step, None)

@@ -68,7 +68,7 @@ EVENT_KINDS: Final = (
     "queue_changed", "limit_changed", "limit_deleted", "limit_paused", "limit_resumed",
     "owners_changed",
     "cluster_changed", "output",
-    "blocked", "step", "restarted", "scheduled", "warning", "woken",
+    "blocked", "step", "restarted", "scheduled", "warning", "woken", "paused",
     "maintenance_began", "maintenance_ended", "type_refused", "type_accepted",
     "notification_refused", "operation_cancelled", "tenant_erased",
     "debounced", "submission_outdated", "overdue",

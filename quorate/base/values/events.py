@@ -9,7 +9,7 @@ from quorate.base.values.constants import KEY_EVENT_KINDS
 # The error message in an event is truncated to this many characters. The task keeps the whole
 # error.
 EVENT_ERROR_MAX: Final = 256
-_STEP_EVENT_KINDS: Final = ("step", "woken")
+_STEP_EVENT_KINDS: Final = ("step", "woken", "paused")
 
 
 class Position(NamedTuple):
@@ -49,7 +49,7 @@ class Event(NamedTuple):
 
     @property
     def step(self) -> str | None:
-        """The name of the step that has changed, or that has woken the task."""
+        """The name of the step that has changed or paused, or that has woken the task."""
         return self.detail if self.kind in _STEP_EVENT_KINDS else None
 
     @property

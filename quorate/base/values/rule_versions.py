@@ -389,3 +389,5 @@ SIXTH_REPLAY_FROM: Final = 13
 KEPT_CHECKPOINTS_FROM: Final = 13
 # Only a resume by id starts a task again that was cut off (`tasks/at_most_once.py`).
 CUT_OFF_FROM: Final = 13
+# A filter can select paused tasks, and a resume can fail a step (`workflows/unpausing.py`).
+PAUSED_STEPS_FROM: Final = 13

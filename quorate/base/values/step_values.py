@@ -26,6 +26,7 @@ _NAMED_MAX: Final = 10  # The most steps that one message names.
 SIGNAL_IDS_MAX: Final = 1_000  # A task remembers the ids of this many signals.
 SETTLED_MAX: Final = 50  # The steps that one resume can settle in each way.
 ANEW_MAX: Final = 1_000  # The children that the retries of a workflow can name to start anew.
+PAUSING_ATTEMPTS: Final = 18  # Those of a step that pauses, with the default backoff.
 WARNINGS_MAX: Final = 10  # For each task.
 WARNING_CHARACTERS_MAX: Final = 1_000
 
@@ -45,11 +46,13 @@ FOURTH_REPLAY: Final = 4  # That of Quorate 0.10.0.
 # With this version, a run must make each saved step. So the trace of a step that a retry discards
 # shows the digest of its inputs, and the count of read signals is dropped if a step opens again.
 FIFTH_REPLAY: Final = 5  # That of Quorate 0.11.0.
+# With this version, a step whose attempts nobody has stated pauses in place of failing.
 SIXTH_REPLAY: Final = 6
 NEWEST_REPLAY: Final = SIXTH_REPLAY
 
 # Only the cluster adds steps with this name or these prefixes.
 CANCEL: Final = "cancel"
+RESUME: Final = "(resume)"  # What a paused child waits for. No step has this name.
 SIGNAL_PREFIX: Final = "signal:"
 DEPENDENCY_PREFIX: Final = "dependency:"
 
@@ -128,6 +131,8 @@ class StepView(NamedTuple):
     limits: tuple[tuple[str, int], ...] = ()  # Those that an open function waits for.
     starts_in_ms: int | None = None  # Set once the limits have admitted an attempt.
     is_message: bool = False
+    pauses_after: int = 0  # For an open function that does not fail: the number of its attempts.
+    is_paused: bool = False
 
 
 class StepPage(NamedTuple):

@@ -212,6 +212,8 @@ class ResumeGroup(TypedDict):
     given: Annotated[list[str], "The steps that get their results."]
     passed: Annotated[list[str], "The completed compensations that the resume goes past."]
     accepted: Annotated[list[str], "The steps whose changed inputs are accepted."]
+    failed: Annotated[list[str], "The paused steps whose failures the handler gets."]
+    paused: Annotated[bool, "Whether the tasks are paused, and so have not ended."]
     again: Annotated[list[str], "The steps that run again."]
     new_keys: Annotated[list[str], "Those of `again` that get new step keys."]
     stay: Annotated[list[str], "The steps that keep their outcomes, without compensations."]

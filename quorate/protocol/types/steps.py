@@ -36,6 +36,10 @@ class Step(TypedDict):
     inputs: NotRequired[Annotated[str, "The worker's digest of what the step was called with."]]
     compensates: NotRequired[Annotated[str, "What a compensation reacts to, or `cleanup`."]]
     failed_attempts: NotRequired[Annotated[Count, "How often a local step was left to a retry."]]
+    pauses_after: NotRequired[
+        Annotated[Count, "For an open local step that does not fail: the number of its attempts."]
+    ]
+    paused: NotRequired[Annotated[Literal[True], "The local step waits for a resume."]]
     limits: NotRequired[Annotated[dict[str, Count], "The limits that a local step waits for."]]
     starts_in: NotRequired[
         Annotated[float, "The limits have admitted an attempt, which starts in this many seconds."]

@@ -86,6 +86,13 @@ class _TaskIdentity(TypedDict):
     data: MaybeLarge
 
 
+class Pause(TypedDict):
+    task_id: Annotated[Id, "The workflow whose local step has paused, or the child that has."]
+    workflow_id: Annotated[Id, "The task that has the step. Resume that to settle or fail it."]
+    step: str
+    error: Annotated[str, "The start of the last attempt's error."]
+
+
 class OptionalTaskFields(TypedDict):
     argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
     replay: NotRequired[Annotated[Count, "Only for a workflow: the version of its replays."]]
@@ -95,6 +102,9 @@ class OptionalTaskFields(TypedDict):
     result_unset: NotRequired[UnsetFields]
     blocked_until: NotRequired[
         Annotated[Time, "When a sleep, a timeout or a backoff in `blocked_on` ends the wait."]
+    ]
+    paused: NotRequired[
+        Annotated[Pause, "The first paused step: its own, or that of a descendant that it awaits."]
     ]
     children: NotRequired[Annotated[Count, "Set if some of its steps are children: how many."]]
     child_counts: NotRequired[

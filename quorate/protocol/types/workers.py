@@ -135,6 +135,10 @@ class LeasedTask(TypedDict):
     at_most_once: NotRequired[
         Annotated[bool, "Present if the task fails when this run is cut off after its start."]
     ]
+    pauses: NotRequired[Annotated[bool, "Present for a child that pauses after its last attempt."]]
+    attempts_stated: NotRequired[
+        Annotated[bool, "From `replay` 6: present if its steps fail after their last attempts."]
+    ]
     first_attempt: NotRequired[FirstAttempt]
 
 

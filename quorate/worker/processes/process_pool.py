@@ -51,7 +51,7 @@ _CHUNK_BYTES = 256 * 1024
 # The fields of a lease that a run's steps need.
 _STEP_FIELDS = (
     "steps", "depends_on", "replay", "other_code_was_cut_off", "failed_starts", "match_steps",
-    "renamed_steps", "in_process", "refusal",
+    "renamed_steps", "in_process", "refusal", "pauses", "attempts_stated",
 )  # fmt: skip
 # The fields of a `Context` that are sent to the process without conversion.
 _CONTEXT_FIELDS = (

@@ -54,6 +54,7 @@ def prepare(
     """
     assert isinstance(step, Single), "only groups and signals are of other classes"
     step.is_announced, step.awaits_thread, step.remedy = is_announced, awaits_thread, remedy
+    step.may_pause = False
     if is_required:
         step.suffix = step.workflow.suffix_for(step, is_optional=False)
 

@@ -155,6 +155,7 @@ class Single(Part):
     has_emitted = False
     is_announced = False  # Whether each attempt is saved before it begins, whatever its options.
     is_of_agent = False  # Whether an adapter compares it with the saved steps.
+    may_pause = True  # An agent decides by itself what follows a failure of its steps.
     follows_agent = False  # Its inputs may then have the ids and times of that run's messages.
     remedy = ""  # An adapter's advice for the error about a changed order. Empty for the default.
     awaits_thread = False  # Whether its async function only waits for a plain one.

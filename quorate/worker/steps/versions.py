@@ -65,6 +65,7 @@ class Rules:
         self.warns_of_copies = sixth  # Otherwise only the log says that a change is lost.
         self.saves_fields = sixth  # Of a model in a result, and nothing else of it: `classes.py`.
         self.refuses_eager_tasks = sixth  # Otherwise their timeouts and compensations go wrong.
+        self.pauses_steps = sixth  # Those whose attempts nobody has stated do not fail.
 
 
 _RULES = {version: Rules(version) for version in range(FIRST_REPLAY, NEWEST_REPLAY + 1)}

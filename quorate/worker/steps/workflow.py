@@ -378,6 +378,7 @@ class Workflow:
             step.is_alert = True
         if self.of_adapters is not None:
             step.follows_agent, step.is_of_agent = True, conditions.are_applied(self)
+            step.may_pause = not step.is_of_agent
         with self.lock:
             if step.is_alert or step.is_of_agent or self.replay.record.failures:
                 step.suffix = self.suffix_for(step, is_optional=step.is_of_agent)

@@ -38,10 +38,13 @@ class Shop:
         if effect in self.gates:
             self.gates[effect][0].set()
             assert self.gates[effect][1].wait(30)
-        self._booked.setdefault(Context.current().step_key, effect)
+        self.book(effect)
         if effect in self.broken:
             raise GiveUp(f"500 from {effect}")
         return effect
+
+    def book(self, effect):
+        self._booked.setdefault(Context.current().step_key, effect)
 
     def step(self, context, effect):
         return context.step(effect, self.call, effect)

@@ -27,6 +27,7 @@ from quorate.cluster.state_machine.read_only.searches.waiting import (
     waiting,
     waits_like_others,
 )
+from quorate.cluster.state_machine.records.pauses import Pause, paused_tasks, pauses_of
 from quorate.cluster.state_machine.records.steps import StepCounts
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
 from quorate.cluster.state_machine.records.task_index import PAGE_BITS, SearchStep, with_error
@@ -87,6 +88,7 @@ class TaskView(NamedTuple):
     children: int = 0  # How many of its steps are children.
     child_counts: StepCounts = ()
     next_task: str | None = None  # The task that has got its unread messages.
+    pause: Pause | None = None  # The first one, of the task or of a descendant that it waits for.
 
 
 @dataclass(frozen=True, slots=True)
@@ -327,9 +329,15 @@ def task_view(state: State, task: Task) -> TaskView:
         children=0 if run.steps is None else run.steps.children,
         child_counts=run.steps.child_counts() if run.steps and run.steps.children else (),
         next_task=None if run.steps is None else run.steps.next_task,
+        pause=None if run.steps is None else _first_pause(task),
         payload_bytes=payloads.large_size(task.payload),
         result_bytes=payloads.large_size(run.result),
     )
+
+
+def _first_pause(task: Task) -> Pause | None:
+    paused = next(paused_tasks(task), None)
+    return None if paused is None else pauses_of(paused)[0]
 
 
 def likeness(state: State, new: NewTask) -> object:

@@ -14,6 +14,7 @@ from quorate.base.values.new_task import NO_EXTRAS
 from quorate.base.values.step_values import (
     CANCEL,
     KEY_SEPARATOR,
+    OPEN,
     THIRD_REPLAY,
     TIMEOUT_PREFIX,
     TIMER_PREFIX,
@@ -30,6 +31,7 @@ from quorate.cluster.state_machine.operations.overtaking import Overtaking
 from quorate.cluster.state_machine.operations.records import OperationKind
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
+from quorate.cluster.state_machine.records import pauses
 from quorate.cluster.state_machine.records.steps import ERASED, UNWANTED, Step, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.records.text_search import with_content
@@ -38,6 +40,7 @@ from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once, retries
 from quorate.cluster.state_machine.tasks.commands import Retry
+from quorate.cluster.state_machine.workflows import unpausing
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     dependencies,
@@ -78,6 +81,7 @@ class Settled(NamedTuple):
     is_encrypted: bool  # Whether a given result must be encrypted.
     past_from: str | None  # See `compensations.past_step`.
     past_to_finish: tuple[str, ...]  # As in `compensations`.
+    failed: tuple[str, ...]
 
 
 class Relative(NamedTuple):
@@ -114,6 +118,7 @@ class Candidate(NamedTuple):
     number: int  # See `Task.number`.
     age_ms: int  # How long ago the keys that it uses again may have been used first.
     settled: Settled
+    is_paused: bool  # Whether it has a pause, and so has not ended.
     is_overtaken: bool = False  # Only for a resume by id, which the gateway then may refuse.
 
 
@@ -232,16 +237,20 @@ def _candidate(
     settlement = settling.plan(task, retry)
     lost = [step for step in retries.lost_steps(task, retry) if step not in settlement.given]
     keeps_cancel = CANCEL in steps.by_name and steps.by_name[CANCEL] not in lost
-    if not keeps_cancel:
+    is_paused = pauses.has_pause(task)
+    if is_paused:
+        lost = [] if unpausing.named_pauses(task, retry) else _paused_steps(task)
+    elif not keeps_cancel:
         lost = list(dict.fromkeys([*lost, *_begun_again(steps, start)]))
     renewed, replaced = _renewed(steps, None if retry.goes_forward else start, lost)
     checked = retries.check(state, relatives, task, retry) if left_out else None
     has_cancel = step_losses.is_called_off(task) or retries.keeps_cancel(relatives, task, retry)
-    forward = compensations.forward_step(task)
+    forward = None if is_paused else compensations.forward_step(task)
     has_run = task.run is not None and task.run.deliveries > 0
     used = [step.created_ms for step in lost if step_roles.is_work(step) and step not in renewed]
     first_ms = min(used, default=state.now.wall_ms) if task.spec.has_steps else task.created.wall_ms
-    settled = [*settlement.given, *settlement.passed]
+    failed = list(filter(None, map(steps.named, retry.failed)))
+    settled = [*settlement.given, *settlement.passed, *failed]
     return Candidate(
         id=task.id,
         queue=task.spec.queue,
@@ -261,8 +270,22 @@ def _candidate(
         run=None,
         number=task.number,
         age_ms=state.now.wall_ms - first_ms if has_run else 0,
-        settled=_settled(task, settlement),
+        settled=_settled(task, settlement, failed),
+        is_paused=is_paused,
     )
+
+
+def _paused_steps(task: Task) -> list[Step]:
+    """The paused functions of *task*, and the steps of the children that have a pause."""
+    tasks, still_open = task.spec.tables.tasks, (steps_of(task) or Steps(0)).open_steps()
+    children = {
+        step: tasks.get(step.task_id or "") for step in still_open if not step.is_dependency
+    }
+    return [
+        step
+        for step, child in children.items()
+        if step.is_paused or (child and pauses.has_pause(child))
+    ]
 
 
 def _begun_again(steps: Steps, start: Step | None) -> list[Step]:
@@ -283,16 +306,26 @@ def _renewed(
     return renewed, resumable_children.replaced_children(steps, start, kept)
 
 
-def _settled(task: Task, settlement: settling.Settlement) -> Settled:
+def _settled(task: Task, settlement: settling.Settlement, failed: list[Step]) -> Settled:
     given, passed, accepted = [tuple(map(name_of, named)) for named in settlement]
     rerun = [step for step in settlement.accepted if step not in settlement.given]
     known = (steps_of(task) or Steps(0)).by_name.values() if given else ()
     is_encrypted = any(KEY_SEPARATOR in (step.inputs or "") for step in known)
-    start = compensations.past_step(task)
-    later = tuple([step.name for step in compensations.past_to_finish(task)])
+    is_paused = pauses.has_pause(task)
+    start = None if is_paused else compensations.past_step(task)
+    later = () if is_paused else tuple([step.name for step in compensations.past_to_finish(task)])
     may_repeat = not all(map(settling.has_completed, rerun))
     past_from = start.name if start else None
-    return Settled(given, passed, accepted, may_repeat, is_encrypted, past_from, later)
+    return Settled(
+        given,
+        passed,
+        accepted,
+        may_repeat,
+        is_encrypted,
+        past_from,
+        later,
+        tuple(map(name_of, failed)),
+    )
 
 
 def _lists(
@@ -304,6 +337,7 @@ def _lists(
     skipped = begun if start is not None and start.compensates is None else {}
     gone = dict.fromkeys(lost)
     shown = [step for step in steps.by_name.values() if _is_of_handler(steps, step)]
+    shown = [step for step in shown if step in gone or step.status is not OPEN]
     own = {step: name_of(step) for step in shown if step not in settled}
     keyed = [name_of(step) for step in renewed if step in own and step.kind is not StepKind.SLEEP]
     lists = {
@@ -339,10 +373,10 @@ def _relatives(
             yield child._replace(action="replace")
         elif step.stake == ERASED:
             yield child._replace(action="stay", status="erased")
-        elif step.status is not _COMPLETED:
+        elif step.status is not _COMPLETED and (step in gone or step.status is not OPEN):
             yield child
     for name, earlier in (steps.resumable or {}).items():  # An earlier resume has discarded these.
-        if name not in steps.by_name and earlier.stake != ERASED:
+        if name not in steps.by_name and earlier.stake != ERASED and not pauses.has_pause(task):
             child = Relative(earlier.task_id, task.id, name, "resume")
             if name in earlier_replaced:
                 child = child._replace(action="replace")
@@ -370,7 +404,7 @@ def _below(above: Relative, task: Task) -> Iterator[Relative]:
     if above.action == "stay":
         return
     renewed = list((steps_of(task) or Steps(0)).by_name.values()) * (above.action == "replace")
-    lost = step_losses.lost_going_on(task)
+    lost = _paused_steps(task) if pauses.has_pause(task) else step_losses.lost_going_on(task)
     earlier = (steps_of(task) or Steps(0)).resumable if renewed else None
     for one in _relatives(task, lost, renewed, earlier or ()):
         if one.step is not None:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from quorate.base.values.step_values import (
     FIFTH_REPLAY,
     FOURTH_REPLAY,
+    RESUME,
     SECOND_REPLAY,
     SIGNAL_PREFIX,
     SIXTH_REPLAY,
@@ -123,7 +124,7 @@ def blocked_until_ms(state: State, steps: Steps) -> int | None:
         step = steps.by_name.get(name)
         # A sleep or a backoff, which is the last step of a list.
         is_timed = step is not None and step.task_id is None and not missing_for(state, step)
-        if step is not None and is_timed and missing[lists[0]] == 1:
+        if step is not None and is_timed and not step.is_paused and missing[lists[0]] == 1:
             attempts = step.attempts or NO_ATTEMPTS
             end_ms = attempts.turn_ms if attempts.waits_for_limit else due_ms(step.order)
             ends.append(end_ms + (0 if step.is_dated else state.calendar_offset_ms))
@@ -175,10 +176,14 @@ def _for_steps(state: State, task: Task) -> Waiting:
 
 def _step_text(state: State, steps: Steps, name: str) -> str:
     step = steps.by_name.get(name)
+    if name == RESUME:
+        return "a resume, because it has paused"
     if step is None:
         return f"the signal {name.removeprefix(SIGNAL_PREFIX).partition('#')[0]!r}"
     if step.is_dependency:
         return f"the dependency {step.task_id}"
+    if step.is_paused:
+        return f"a resume of the paused step {name!r}"
     if missing := missing_for(state, step):
         return f"the missing limit {' and '.join(missing)} of {name!r}"
     if step.attempts is not None and step.attempts.waits_for_limit:

@@ -73,6 +73,7 @@ class Relatives:
         self._state, self.find = state, find
         self.archived: dict[str, Task | None] = {}  # The results of `find`, by id.
         self._cancelled: dict[int, Cancelled] = {}  # By `Task.number`.
+        self.reached: dict[str, None] = {}  # The paused tasks whose ancestor was just resumed.
         self.scanned = 0  # How many steps it has examined.
 
     def parent_of(self, task: Task) -> Task | None:

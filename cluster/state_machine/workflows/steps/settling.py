@@ -53,6 +53,7 @@ from quorate.cluster.state_machine.workflows.steps import (
 )
 from quorate.cluster.state_machine.workflows.steps.step_roles import name_of
 
+GAVE: Final = "has given a result to"
 _COMPLETED: Final = StepStatus.COMPLETED
 # How a placeholder begins, in JSON and in MessagePack: see `conversion/step_results.py`.
 _PLACEHOLDERS: Final = (b'{"$placeholder"', b"\x82\xac$placeholder")
@@ -98,6 +99,11 @@ def obstacle(task: Task, command: Retry, lost: list[Step]) -> str | None:
     settlement = plan(task, command)
     if not command.keeps_keys:
         return f"task {task.id} cannot settle a step while it goes back with new keys"
+    if command.failed:
+        return (
+            f"task {task.id} cannot fail {command.failed[0]!r}, because that step is not paused. If"
+            f" it is a child with a paused step, resume the child. See quorate task {task.id}"
+        )
     for step in settlement.passed:
         if not (has_completed(step) and step_roles.undoes(step)):
             return f"task {task.id} cannot go past {step.name!r}: it is no completed compensation"
@@ -156,14 +162,16 @@ def carry_out(state: State, task: Task, settlement: Settlement, content_type: st
         if saved is not None and saved.inputs and not saved.inputs.endswith(ACCEPTED):
             separator = "" if " " in saved.inputs else " "
             steps.amend(state, task, saved, saved.inputs + separator + ACCEPTED, saved.outcome)
-    for words, settled in (
-        ("has given a result to", list(settlement.given)),
-        ("has gone past the compensation", settlement.passed),
-        ("has accepted other inputs for", settlement.accepted),
-    ):
-        if settled:
-            text = f"a resume {words} {format_names(list(map(name_of, settled)))}"
-            warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
+    warn(state, task, GAVE, list(settlement.given))
+    warn(state, task, "has gone past the compensation", settlement.passed)
+    warn(state, task, "has accepted other inputs for", settlement.accepted)
+
+
+def warn(state: State, task: Task, words: str, settled: list[Step]) -> None:
+    """Leave a warning that says what a resume has done to these steps, if there are any."""
+    if settled:
+        text = f"a resume {words} {format_names(list(map(name_of, settled)))}"
+        warning_texts.keep(state, task, (text[:WARNING_CHARACTERS_MAX],))
 
 
 def deliver_again(state: State, task: Task) -> None:
@@ -218,7 +226,7 @@ def _result_obstacle(task: Task, step: Step, command: Retry, lost: list[Step]) -
         return None
     option = f" --result {compensations.as_word(step.name)} JSON"
     if not task.status.is_final:
-        return f"the task is {task.status}: wait until it has failed"
+        return f"the task is {task.status}: wait until it has failed, or the step has paused"
     if step_roles.undoes(step) and (later := compensations.past_to_finish(task)):
         command_line = compensations.passing_command(task, later)
         return f"other compensations have followed. If they undid nothing: {command_line}{option}"

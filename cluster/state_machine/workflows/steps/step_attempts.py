@@ -1,7 +1,7 @@
 """The attempts of functions. A function that has begun, or will be tried again, is an open step.
 
 A worker reports the attempts that raise. The cluster counts those that a timeout or a crash has cut
-off, and then fails the step and not the task, so that the handler can compensate.
+off, and then fails or pauses the step. The task itself does not fail.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import last_attempts, transitions
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.workflows.records import Workflows
-from quorate.cluster.state_machine.workflows.steps import step_limits, steps
+from quorate.cluster.state_machine.workflows.steps import pausing, step_limits, steps
 
 SHUNNING_MS: Final = 1_000  # How often a function looks whether its task has left the worker.
 
@@ -88,10 +88,13 @@ def cut_off(state: State, task: Task, run: TaskRun, error: str, *, is_final: boo
     for step in begun:
         before = step.attempts or NO_ATTEMPTS
         step.is_uncertain = task.spec.plain.replay >= THIRD_REPLAY
-        if is_final or before.failed + 1 >= attempts_max(task, before):
+        attempts = before.after(before.failed + 1, state.now.wall_ms, counts=True)
+        is_last = is_final or attempts.failed >= attempts_max(task, before)
+        if is_last and attempts.pauses:
+            pausing.pause_function(state, task, step, attempts, StepOutcome(error=error))
+        elif is_last:
             steps.end(state, task, step, StepStatus.FAILED, StepOutcome(error=error))
         else:
-            attempts = before.after(before.failed + 1, state.now.wall_ms, counts=True)
             # Different delays separate a function that crashes from those that ran beside it.
             back_off(state, task, step, attempts, error, delay_ms(task, attempts, None, step.name))
         steps.announce(state, task, step)

@@ -16,7 +16,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import transitions
 from quorate.cluster.state_machine.tasks.commands import Fail
-from quorate.cluster.state_machine.workflows.steps import step_attempts, step_space, steps
+from quorate.cluster.state_machine.workflows.steps import pausing, step_attempts, step_space, steps
 
 
 def failing_step(run: TaskRun, name: str) -> Step | None:
@@ -28,14 +28,14 @@ def failing_step(run: TaskRun, name: str) -> Step | None:
 def revise(state: State, task: Task, step: Step, command: Fail) -> int:
     """Let *command* override the newest attempt: middleware may have replaced its exception.
 
-    Returns the time until the task must run again: 0 if the step has ended, or if the handler has
-    not seen all changes of its steps.
+    Returns the time until the task must run again: 0 if the step has ended or paused, or if the
+    handler has not seen all changes of its steps.
     """
     task_steps, before = steps.of(state, task), step.attempts or NO_ATTEMPTS
     is_outdated = command.cursor != (task_steps.epoch, len(task_steps.changes))
     if not is_outdated:
         task_steps.seen = task_steps.ended
-    if step.status is not OPEN:
+    if step.status is not OPEN or step.is_paused:
         return 0
     attempt = before.failed if before.has_counted else before.failed + 1
     attempts = before.after(attempt, before.ended_ms, counts=command.counts)
@@ -43,6 +43,12 @@ def revise(state: State, task: Task, step: Step, command: Fail) -> int:
         wait_ms = step_attempts.delay_ms(task, attempts, command.retry_after_ms)
         step_attempts.back_off(state, task, step, attempts, command.error, wait_ms)
         return 0 if is_outdated else soonest_ms(state, [step])
+    if command.retry and attempts.pauses:
+        pausing.pause_function(
+            state, task, step, attempts, _final_outcome(state, task_steps, command)
+        )
+        steps.announce(state, task, step)
+        return 0
     # `Attempts.failed` does not include the attempt that ends the step.
     step.attempts = before.after(attempt, before.ended_ms, counts=False)
     steps.end(state, task, step, StepStatus.FAILED, _final_outcome(state, task_steps, command))

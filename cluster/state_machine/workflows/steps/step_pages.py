@@ -119,7 +119,7 @@ def view(state: State, task: Task, step: Step) -> StepView:
     limits: Limits = ()
     until_ms = None
     starts_in_ms = None
-    if step.kind is StepKind.SLEEP or (step.attempts is not None and step.owner is not None):
+    if step.kind is StepKind.SLEEP or (step.attempts is not None and step.owner and step.order > 0):
         until_ms = due_ms(step.order) + (0 if step.is_dated else offset_ms)
     if attempts.limits and step.status is OPEN:
         if attempts.token and not step_limits.has_lapsed(state, attempts):
@@ -148,6 +148,8 @@ def view(state: State, task: Task, step: Step) -> StepView:
         limits,
         starts_in_ms,
         step.is_message,
+        attempts.max_attempts if attempts.pauses and step.status is OPEN else 0,
+        step.is_paused,
     )
     return _new(StepView, values)
 

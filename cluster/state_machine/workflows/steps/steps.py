@@ -15,7 +15,7 @@ from typing import Final
 from quorate.base.values.step_values import FIFTH_REPLAY, OPEN, StepStatus
 from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import FINAL, RETRYING, SCHEDULED
-from quorate.cluster.state_machine.records import disk_use, sizes
+from quorate.cluster.state_machine.records import disk_use, pauses, sizes
 from quorate.cluster.state_machine.records.steps import (
     Attempts,
     SharedOutcome,
@@ -253,6 +253,8 @@ def stop_waiting(state: State, task: Task) -> None:
     """Forget what *task* waits for. The caller must change its status, or block it again."""
     steps = of(state, task)
     if steps.wait is not None:
+        if pauses.is_paused_child(task):
+            task.spec.tables.listing.count_pause(task, -1)
         grow(state, task, steps, -steps.wait.memory)
         steps.wait = None
 

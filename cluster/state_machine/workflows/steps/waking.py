@@ -11,6 +11,7 @@ from quorate.base.values.step_values import DEPENDENCY_PREFIX, signal_step
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.descriptions import all_fields
+from quorate.cluster.state_machine.records.pauses import is_paused_child
 from quorate.cluster.state_machine.records.steps import Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.registry import UPKEEP, handles
@@ -40,7 +41,7 @@ def wake(state: State, command: Wake) -> Accepted | Refused:
 def is_wakeable(task: Task) -> bool:
     """Whether the task's handler has blocked it. No code can change a wait for dependencies."""
     task_steps = steps_of(task)
-    if task_steps is None or task_steps.wait is None:
+    if task_steps is None or task_steps.wait is None or is_paused_child(task):
         return False
     first_awaited = next(iter(task_steps.wait.lists))
     return not first_awaited.startswith(DEPENDENCY_PREFIX)

@@ -42,6 +42,11 @@ def is_explicit_step(name: str) -> bool:
     return is_handler_step(name) and not name.startswith(TIMER_PREFIX)
 
 
+def is_due(step: Object) -> bool:
+    """Whether the function of this *step* waits neither for a backoff nor for a resume."""
+    return step.get("until") is None and "paused" not in step
+
+
 def is_resumed(page: Object | None) -> bool:
     """Whether the *page* of a lease shows that an earlier run has come to a step."""
     if page is None:
@@ -55,8 +60,8 @@ class Saved:
 
     __slots__ = (
         "_is_packed", "_outcome", "added", "compensates", "failed_attempts", "inputs",
-        "is_accepted", "is_backing_off", "is_given", "kind", "position", "size", "starts_in",
-        "status", "suffix", "unreadable", "unset", "until",
+        "is_accepted", "is_backing_off", "is_given", "kind", "pauses_after", "position", "size",
+        "starts_in", "status", "suffix", "unreadable", "unset", "until",
     )  # fmt: skip
 
     def __init__(self, step: Object) -> None:
@@ -72,7 +77,8 @@ class Saved:
         self.compensates: str | None = step.get("compensates")
         self.failed_attempts: int = step.get("failed_attempts", 0)
         self.until: str | None = step.get("until")
-        self.is_backing_off = self.kind == "function" and self.until is not None
+        self.is_backing_off = self.kind == "function" and not is_due(step)
+        self.pauses_after: int | None = step.get("pauses_after")
         self.starts_in: float | None = step.get("starts_in")
         self.unset: str | None = step.get("result_unset")
         outcome: Any = step.get("result")

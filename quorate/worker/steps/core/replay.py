@@ -18,7 +18,7 @@ from quorate.conversion.scrubbing import NO_RUN
 from quorate.worker.context import GiveUp, NotStarted
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core import saved_results
-from quorate.worker.steps.core.journal import Journal
+from quorate.worker.steps.core.journal import Journal, is_due
 from quorate.worker.steps.core.phases import Event, Phases
 from quorate.worker.steps.core.unsaved import Backlog, Unsaved
 from quorate.worker.steps.errors import SavedError, StepFailed
@@ -66,6 +66,8 @@ class Replay:
         self.secrets = NO_RUN  # The workflow sets those of its run.
         self.saved = journal.steps
         self.rules = rules_of(lease)
+        self.pauses = "pauses" in lease  # Whether the task itself does, after its last attempt.
+        self.steps_pause = self.rules.pauses_steps and "attempts_stated" not in lease
         self.backlog = Backlog(journal)
         self.matching = Matching(journal, lease, self.rules, self.phases, self.backlog.warn)
         self.patches, self.record = self.matching.patches, self.matching.record
@@ -602,8 +604,7 @@ class Replay:
             if "cluster_full" in page:
                 self.phases.take("leave")
             if self._backing_off:
-                # The cluster clears `until` when a function's backoff is over.
-                names = [step["name"] for step in page["steps"] if step["until"] is None]
+                names = [step["name"] for step in page["steps"] if is_due(step)]
                 due = [self._backing_off.pop(name) for name in names if name in self._backing_off]
                 if due:
                     self._start_again(due)

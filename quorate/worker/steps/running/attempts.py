@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorate.base.system.clocks import monotonic_seconds
 from quorate.base.values.events import EVENT_ERROR_MAX
-from quorate.base.values.step_values import base_of
+from quorate.base.values.step_values import PAUSING_ATTEMPTS, base_of
 from quorate.worker.context import GiveUp
 from quorate.worker.exceptions import log_failure
 from quorate.worker.outcomes import (
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from quorate.worker.steps.running.engine import Engine
 
 THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
+_PAUSED = ", and pauses until `quorate resume {}`"
 
 log = logging.getLogger("quorate.worker.steps.attempts")
 
@@ -231,6 +232,16 @@ class Attempts:
         saved = self._replay.saved.get(step.name)
         return 1 if saved is None else saved.failed_attempts + 1
 
+    def _pauses_at_last(self, step: Single) -> bool:
+        return self._replay.steps_pause and step.may_pause and "max_attempts" not in step.options
+
+    def _attempts_max_of(self, step: Single) -> int:
+        if self._pauses_at_last(step):  # The cluster counts them from the backoff.
+            saved = self._replay.saved.get(step.name)
+            return (saved and saved.pauses_after) or PAUSING_ATTEMPTS
+        own: int = step.options.get("max_attempts", self._attempts_max)
+        return own if self._replay.rules.has_step_attempts else min(own, self._attempts_max)
+
     def _attempt_fields(self, step: Single) -> dict[str, Any]:
         fields = {name: value for name, value in step.options.items() if name != "timeout"}
         if (number := self._attempt_of(step)) > 1:
@@ -265,9 +276,7 @@ class Attempts:
         step = function.step
         function.has_started = True
         function.view.attempt = self._attempt_of(step)
-        function.view.max_attempts = step.options.get("max_attempts", self._attempts_max)
-        if not self._replay.rules.has_step_attempts:
-            function.view.max_attempts = min(function.view.max_attempts, self._attempts_max)
+        function.view.max_attempts = self._attempts_max_of(step)
         if "timeout" in step.options:
             call_on(self._loop, self._set_timer, function)
             function.start()  # The handler's own thread must be free to go on without it.
@@ -370,7 +379,7 @@ class Attempts:
             self._on_error(function, ended)
 
     def _on_error(self, function: FunctionRun, error: BaseException) -> None:
-        """Fail the step for good, or fail the task's attempt, or let the function back off."""
+        """Fail or pause the step, or fail the task's attempt, or let the function back off."""
         step, replay = function.step, self._replay
         if isinstance(error, asyncio.CancelledError):
             error = HandlerCancelledError(f"step {step.name!r} raised CancelledError by itself")
@@ -382,8 +391,13 @@ class Attempts:
         if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:
             if function.has_timed_out:  # Its `TimeoutError` is not the function's own.
                 fields = {"error": fields["error"]}
-            replay.gave_up(step, {**fields, **mark}, len(str(fields)))
-            self._log(function, error, is_final=True)
+            if self._pauses_at_last(step) and not isinstance(error, GiveUp):
+                replay.backs_off(step, {**fields, "attempt": self._attempt_fields(step)})
+                advice = _PAUSED.format(self._context.task_id)
+                self._log(function, error, is_final=True, advice=advice)
+            else:
+                replay.gave_up(step, {**fields, **mark}, len(str(fields)))
+                self._log(function, error, is_final=True)
             return
         with contextlib.suppress(Exception):  # The exception may be immutable.
             error.add_note(f"in step {step.name!r}")
@@ -401,10 +415,12 @@ class Attempts:
         if not isinstance(error, Retry) or error.counts:
             self._log(function, error, is_final=False)
 
-    def _log(self, function: FunctionRun, error: BaseException, *, is_final: bool) -> None:
+    def _log(
+        self, function: FunctionRun, error: BaseException, *, is_final: bool, advice: str = ""
+    ) -> None:
         context, variables = self._context, function.variables.copy()
         what = f"task {context.task_id} of type {context.type}: step {function.step.name!r} failed"
-        text = ""
+        what, text = what + advice, ""
         if not is_final:
             what, text = f"{what}, and has attempts left", variables.run(failure, error).error
         variables.run(log_failure, log, what, text, error, is_final=is_final)

@@ -230,6 +230,8 @@ class Saver:
             steps.append(sent)
             if step.inputs or step.suffix:
                 sent["inputs"] = step.sent_inputs
+            if not step.may_pause and self._replay.rules.pauses_steps:
+                sent["may_pause"] = False
             if step.compensates is not None:
                 # The handler goes on after a restart, so these steps undo nothing.
                 sent["compensates"] = CLEANUP if self._replay.restart else step.compensates

@@ -315,7 +315,8 @@ class AsyncioShell:
         """Whether *error* makes the task a dead letter, or an earlier run has taken it for that."""
         if isinstance(error, NotStarted) or (isinstance(error, Retry) and not error.counts):
             return False
-        if is_saved(error) or isinstance(error, GiveUp) or self._engine.context.is_last_attempt:
+        is_last = self._engine.context.is_last_attempt and not self.replay.pauses
+        if is_saved(error) or isinstance(error, GiveUp) or is_last:
             return True
         # 1. The handler raises in its last attempt, and its branches begin to compensate.
         # 2. Their steps reset the attempts, so the next run raises in what is no longer the last.

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from operator import attrgetter
 
 from quorate.base.values.new_task import NO_EXTRAS
-from quorate.base.values.step_values import OPEN
+from quorate.base.values.step_values import OPEN, RESUME
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.model import BLOCKED, FAILED
 from quorate.cluster.state_machine.records import sizes
@@ -38,6 +38,7 @@ def check(state: State) -> Iterator[str]:
             yield from _counts(task, steps)
             yield from _wait(task, steps)
     yield from _open_steps(state, owners)
+    yield from _pauses(state, owners)
     yield from _shared(state, owners)
     yield from _orphans(state)
 
@@ -83,7 +84,8 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
     expected = {}
     for task, steps in owners:
         for step in steps.open_steps():
-            if (step.task_id is None and not step.needs_worker) or step.is_dependency:
+            is_timed = step.task_id is None and not (step.needs_worker or step.is_paused)
+            if is_timed or step.is_dependency:
                 expected[step] = task
             if (task.id, step.name, True) in state.of(Archive).awaited:
                 continue  # The leader must still look up the dependency, which may have failed.
@@ -97,6 +99,16 @@ def _open_steps(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]
                 yield f"task {task.id}: step {step.name} is open, but task {other_id} has ended"
     if indexed != expected:
         yield "the indexes of sleeps and dependants do not match the open steps"
+
+
+def _pauses(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:
+    """The listing counts each paused function, and each child that waits for a resume."""
+    expected: Counter[Task] = Counter()
+    for task, steps in owners:
+        expected[task] += sum(step.is_paused for step in steps.open_steps())
+        expected[task] += steps.wait is not None and RESUME in steps.wait.lists
+    if +expected != state.tables.listing.paused:
+        yield "the listing has the wrong pauses"
 
 
 def _shared(state: State, owners: list[tuple[Task, Steps]]) -> Iterator[str]:

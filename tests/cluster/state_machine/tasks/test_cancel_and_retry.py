@@ -148,7 +148,10 @@ def test_a_task_that_has_not_failed_is_not_retried(driver):
     reply = driver.do(Retry("a"))
 
     assert reply.refusal is Refusal.NOT_RETRYABLE
-    assert reply.detail == ("task a is pending: only a failed, cancelled or expired one is resumed")
+    assert (
+        reply.detail == "task a is pending: only a failed, cancelled or expired one is resumed,"
+        " or one that is paused"
+    )
 
 
 def test_an_unknown_task_is_not_retried(driver):

@@ -123,10 +123,10 @@ def test_a_schedule_is_busy_until_the_child_has_stopped(driver):
 
     driver.complete("a")
     driver.reload()
-    assert driver.machine.state.of(Schedules).is_busy("nightly")
+    assert driver.machine.state.of(Schedules).has_runs("nightly")
     driver.stop("c")
 
-    assert not driver.machine.state.of(Schedules).is_busy("nightly")
+    assert not driver.machine.state.of(Schedules).has_runs("nightly")
 
 
 def test_the_invariants_notice_a_wrong_hold():
