@@ -343,8 +343,9 @@ class Context:
     def step(self, name: str, work: Any, /, *args: Any, **kwargs: Any) -> Step[Any]:
         """Run a function here, or a `@task` handler as a child task, and save the result.
 
-        When the handler runs again, the step returns that result at once. Its wait raises
-        `StepFailed` after the last attempt has failed.
+        When the handler runs again, the step returns that result at once. If it keeps raising, it
+        pauses after about an hour, until you resume the workflow. Its wait raises `StepFailed` only
+        after `GiveUp`, or if the step or the workflow states `max_attempts`.
 
         Args:
             name: any text, by which a replay finds the saved result. It may be used repeatedly.

@@ -61,6 +61,9 @@ class Bank:
 class Stock:
     """It keeps one reservation and one shipment for each order."""
 
+    class Unshippable(Exception):
+        """The parcel has not left, and never will."""
+
     def __init__(self):
         self.reserved, self.shipped = set(), set()
 

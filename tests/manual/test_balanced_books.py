@@ -52,13 +52,13 @@ def lose_responses(service, name):
     return working
 
 
-@pytest.mark.parametrize("cancels", [False, True])
+@pytest.mark.parametrize("minutes", [61, 240])
 @pytest.mark.parametrize(
     ("name", "arguments"),
     [("fulfil", [7]), ("offer", [7]), ("renew", [7]), ("charge_customer", [DAY, 7])],
 )
 def test_a_charge_that_the_bank_books_after_the_compensation_is_refused(
-    quorate_cluster, page, services, *, name, arguments, cancels
+    quorate_cluster, page, services, *, name, arguments, minutes
 ):
     bank, book, late = services.bank, services.bank.charge, []
 
@@ -68,9 +68,8 @@ def test_a_charge_that_the_bank_books_after_the_compensation_is_refused(
 
     bank.charge = time_out
     handle = getattr(page, name).submit(*arguments)
-    quorate_cluster.advance(timedelta(minutes=61) if cancels else timedelta(hours=4))
-    if cancels or name in ("renew", "charge_customer"):  # These leave a failure to a person.
-        handle.cancel()
+    quorate_cluster.advance(timedelta(minutes=minutes))
+    handle.cancel()  # While the charge is retried, or after it has paused or failed.
     quorate_cluster.advance(timedelta(minutes=1))
 
     (request,) = set(late)
@@ -108,27 +107,54 @@ def test_a_cancel_during_a_step_undoes_the_order_only_before_the_pivot(
     assert bank.charges == bank.sellers == [*stock.reserved] == [*stock.shipped] == done
 
 
-@pytest.mark.parametrize("cancels", [False, True])
+@pytest.mark.parametrize(
+    ("command", "status", "done"),
+    [
+        ("--type orders.fulfil", "completed", [7]),
+        ("--result ship", "completed", [7]),
+        ("--fail ship", "failed", []),
+    ],
+)
+def test_a_paused_order_keeps_its_payment_until_a_person_decides(
+    quorate_cluster, page, services, follow, *, command, status, done
+):
+    bank, stock = services.bank, services.stock
+    ship = lose_responses(stock, "ship")
+    handle = page.fulfil.submit(7)
+    quorate_cluster.advance(timedelta(days=3))
+    assert (handle.task()["paused"]["step"], bank.charges) == ("ship#1", [7])
+    stock.ship = ship
+
+    follow(FAILURES, command, handle.id)
+
+    assert handle.status() == status
+    assert bank.charges == bank.sellers == [*stock.shipped] == done
+
+
 def test_an_order_whose_parcel_cannot_be_recalled_goes_forward(
-    quorate_cluster, page, services, follow, cancels
+    quorate_cluster, page, services, follow
 ):
     bank, stock = services.bank, services.stock
     ship, stock.recall = lose_responses(stock, "ship"), lambda _order_id: {}["parcel"]
     handle = page.fulfil.submit(7)
     quorate_cluster.advance(timedelta(minutes=61))
-    if cancels:
-        handle.cancel()
+    handle.cancel()
     quorate_cluster.advance(timedelta(hours=6))
-    assert handle.status() == "failed"
     stock.ship = ship
 
+    follow(FAILURES, "--fail recall", handle.id)
     follow(FAILURES, "--from ship", handle.id)
 
     assert (handle.result(timeout=60), bank.charges, bank.sellers) == ("shipped", [7], [7])
 
 
 def test_an_order_that_was_undone_is_paid_once_when_it_starts_over(quorate_cluster, page, services):
-    bank, ship = services.bank, lose_responses(services.stock, "ship")
+    bank, ship = services.bank, services.stock.ship
+
+    def refuse(_order_id):
+        raise services.stock.Unshippable
+
+    services.stock.ship = refuse
     page.handle = page.fulfil.submit(7)
     quorate_cluster.advance(timedelta(hours=4))
     page.handle.resume()

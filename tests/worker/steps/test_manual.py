@@ -61,7 +61,7 @@ def page(monkeypatch):
     names = ("reserve", "release", "ask_manager", "remind", "alert", "print_label", "payment_page")
     names += ("has", "tracking")
     service = SimpleNamespace(charge=charge, stream=stream, **{n: recording(n) for n in names})
-    service.ship, service.Declined = ship, ValueError
+    service.ship, service.Declined, service.Unshippable = ship, ValueError, ValueError
     service.refund = service.void = service.recall = lambda _order_id: None
     service.pay_out = lambda _order_id, **_key: None
     travel = SimpleNamespace(
@@ -296,7 +296,7 @@ def test_only_a_resume_with_new_keys_changes_the_key(quorate_cluster, page, comm
     for option, keys in (("--dry-run", 1), ("--from charge", 2)):
         for line in block(FAILURES, option, "sh").replace("ID", page.handle.id).splitlines():
             command_line.run(*shlex.split(line, comments=True)[1:], QUORATE_URL=quorate_cluster.url)
-        settle(quorate_cluster)
+            settle(quorate_cluster)
         assert len(page.keys) == keys
 
 
