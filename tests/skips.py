@@ -9,7 +9,7 @@ import pytest
 
 # Tests that run pytest must not inherit the variable.
 IS_STRICT = bool(os.environ.pop("QUORATE_TEST_STRICT", ""))
-# Another part of the checks runs each of these tests, with the version or form that it needs.
+# Each reason, and the part of the checks that runs these tests in the form that they need.
 ALLOWED = {
     "annotations are evaluated at once": "the part python-3.15",
     "lazy imports need Python 3.15": "the part python-3.15",
@@ -22,6 +22,9 @@ ALLOWED = {
     "compiled fields take only their own type": "the interpreted parts",
     "the judge cannot watch compiled calls": "the interpreted parts",
     "bugs cannot be planted in compiled code": "the interpreted parts",
+    "compiled code cannot be patched or inspected": "the interpreted parts",
+    "eager tasks are newer": "the part python-3.15",
+    "PyTorch takes gigabytes": "none: install it, and run the test, if you change models.md",
 }
 
 

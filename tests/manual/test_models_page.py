@@ -14,7 +14,7 @@ pytestmark = pytest.mark.long
 def test_a_training_goes_on_from_its_checkpoint_and_the_model_serves(
     quorate_cluster, tmp_path, monkeypatch
 ):
-    pytest.importorskip("torch")
+    pytest.importorskip("torch", reason="PyTorch takes gigabytes")
     serving, training, epochs = ModuleType("serving"), ModuleType("training"), []
     monkeypatch.chdir(tmp_path)
     for module, text in zip((serving, training), code("docs/guide/models.md"), strict=True):

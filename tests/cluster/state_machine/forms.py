@@ -9,6 +9,5 @@ from quorate.cluster.state_machine.machine import StateMachine
 IS_COMPILED = not isfunction(StateMachine.apply_entry)
 
 sources_only = pytest.mark.skipif(
-    IS_COMPILED,
-    reason="this test patches or inspects the source, or uses values that compiled code refuses",
+    IS_COMPILED, reason="compiled code cannot be patched or inspected"
 )

@@ -21,8 +21,6 @@ from quorate.protocol.wire.ids import new_id
 from tests.ports import next_base
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.long
-
 EXPIRED = {"AWS_SESSION_TOKEN": "hush", "AWS_CREDENTIAL_EXPIRATION": "2020-01-01T00:00:00Z"}
 
 
@@ -72,7 +70,6 @@ async def parts_of(content):
     yield content
 
 
-@pytest.mark.long
 def test_an_encrypted_backup_goes_to_s3_and_back(
     command_line, small_cluster, quorate_cluster, server, folder, key
 ):
@@ -118,6 +115,7 @@ def test_a_node_deletes_only_its_own_old_backups_and_uploads(
     assert "Signature" not in log
 
 
+@pytest.mark.long
 async def test_a_large_backup_is_uploaded_in_parts(server, folder, monkeypatch):
     monkeypatch.setattr(s3, "PART_BYTES", 10 << 20)
     content = b"".join(frames(random.randbytes(1 << 20) for _ in range(26)))
@@ -129,6 +127,7 @@ async def test_a_large_backup_is_uploaded_in_parts(server, folder, monkeypatch):
     assert server.client.head_object(**path.address)["ETag"].endswith('-3"')
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("content", "error"),
     [
@@ -148,6 +147,7 @@ async def test_a_bad_backup_leaves_the_older_object_alone(server, folder, conten
     assert not server.uploads(folder)
 
 
+@pytest.mark.long
 async def test_an_incomplete_backup_is_saved_under_a_new_name(server, folder):
     server.client.put_object(Bucket=BUCKET, Key=f"{folder}/b2", Body=b"older")
     target = s3.S3Object(s3.S3Path(BUCKET, f"{folder}/b"))
@@ -158,6 +158,7 @@ async def test_an_incomplete_backup_is_saved_under_a_new_name(server, folder):
     assert server.objects(folder).keys() == {"b", "b2"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "variables", "message"),
     [
@@ -183,6 +184,7 @@ def test_a_command_explains_what_the_store_refuses(
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.long
 def test_a_node_with_wrong_credentials_serves_and_reports_them(command_line, folder, free_port):
     options = node_options(free_port, f"s3://{BUCKET}/{folder}")
     secrets = {"AWS_SECRET_ACCESS_KEY": "hush-key", "AWS_SESSION_TOKEN": "hush-token"}
@@ -195,6 +197,7 @@ def test_a_node_with_wrong_credentials_serves_and_reports_them(command_line, fol
     assert SECRET_KEY not in log
 
 
+@pytest.mark.long
 def test_a_store_that_hangs_does_not_keep_a_node_from_stopping(command_line, free_port):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         variables = variables_for(f"http://127.0.0.1:{silent.getsockname()[1]}")
@@ -207,6 +210,7 @@ def test_a_store_that_hangs_does_not_keep_a_node_from_stopping(command_line, fre
             assert node.wait(timeout=30) == 0
 
 
+@pytest.mark.long
 def test_an_endpoint_that_is_down_is_named_without_its_password(monkeypatch, free_port):
     for name, value in variables_for(f"http://user:hush@127.0.0.1:{free_port}").items():
         monkeypatch.setenv(name, value)
@@ -217,6 +221,7 @@ def test_an_endpoint_that_is_down_is_named_without_its_password(monkeypatch, fre
     assert "hush" not in str(got.value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
