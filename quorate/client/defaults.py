@@ -31,6 +31,7 @@ _PARENT_VARIABLE = "QUORATE_PARENT_CLUSTER"
 
 # Changes the submission that it gets, or returns another one.
 BeforeSubmit = Callable[["Submission[Any]"], "Submission[Any] | None"]
+OnWait = Callable[[str], float | None]
 
 
 class ClientOptions(TypedDict, total=False):
@@ -51,6 +52,9 @@ class ClientSettings:
 
     urls: tuple[str, ...] = ()
     options: ClientOptions = field(default_factory=ClientOptions, repr=False)
+    # For a test's cluster. A wait without a timeout calls it again and again with the task's id.
+    # It raises if the task has paused, and may return the seconds until its next call.
+    on_wait: OnWait | None = field(default=None, repr=False)
 
     @property
     def credentials(self) -> Credentials:
@@ -149,9 +153,14 @@ def default_settings() -> ClientSettings:
     )
 
 
-def cluster_of_test(url: str) -> AbstractContextManager[None]:
+def cluster_of_test(url: str, *, on_wait: OnWait | None = None) -> AbstractContextManager[None]:
     """Make a test's cluster the default one, whatever the program configures."""
-    return _added(sources.tests, ClientSettings((url,)))
+    return _added(sources.tests, ClientSettings((url,), on_wait=on_wait))
+
+
+def on_wait_of_test() -> OnWait | None:
+    """The `ClientSettings.on_wait` of the running test's cluster."""
+    return None if (test := _last(sources.tests)) is None else test.on_wait
 
 
 def cluster_of_worker(

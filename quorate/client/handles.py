@@ -11,7 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, cast, overload
 
 from quorate.base.errors import NotCommitted, OutcomeUnknown
-from quorate.client.current_run import waits
+from quorate.client.current_run import current_run, waits
+from quorate.client.defaults import on_wait_of_test
 from quorate.client.errors import NO_RESULTS, TaskEnded, readable
 from quorate.client.filters import ResumeOptions
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
@@ -38,6 +39,7 @@ WAIT_SECONDS = 30.0  # How long one request waits on the server before it is rep
 # The shorter wait for a stale read. The node may have lost contact with the leader, and would then
 # not learn that the task has ended.
 STALE_READ_SECONDS = 5.0
+TEST_WAIT_SECONDS = 1.0  # The wait in a test, whose cluster must look for pauses meanwhile.
 _STUCK = frozenset({"worker", "paused"})  # Values of `waiting_for` for tasks that may wait forever.
 LATE_SECONDS = 1.0  # Extra time for a response to arrive after the server's wait has ended.
 
@@ -202,10 +204,7 @@ class Handle(Generic[R]):
 
     async def _ended(self, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         if timeout is None:
-            is_warned = False
-            while (task := await self._read_task(WAIT_SECONDS))["status"] not in FINAL:
-                is_warned = is_warned or warn_if_stuck(task)
-            return task
+            return await self._ended_at_any_time()
         status, why = "has an unknown status", ""
         try:
             async with asyncio.timeout(timeout + LATE_SECONDS):
@@ -217,6 +216,16 @@ class Handle(Generic[R]):
             message = f"task {self.id} {status} after {timeout:g} seconds{why}"
             raise TimeoutError(message) from error
         raise TimeoutError(f"task {self.id} {status} after {timeout:g} seconds{why}")
+
+    async def _ended_at_any_time(self) -> types.Task:
+        on_wait = on_wait_of_test() if current_run.get() is None else None
+        usual = WAIT_SECONDS if on_wait is None else min(WAIT_SECONDS, TEST_WAIT_SECONDS)
+        wait, is_warned = usual, False
+        while (task := await self._read_task(wait))["status"] not in FINAL:
+            is_warned = is_warned or warn_if_stuck(task)
+            if on_wait is not None and on_wait is on_wait_of_test():  # The test may have ended.
+                wait = await asyncio.to_thread(on_wait, self.id) or usual
+        return task
 
     async def _read_task(self, wait: float, *, patience_seconds: float | None = None) -> types.Task:
         """Wait up to *wait* seconds for the task to end, and return the task in any case.

@@ -57,6 +57,7 @@ from quorate.worker.loading.handlers import (
 from quorate.worker.middleware import RunMiddleware
 from quorate.worker.runs.open_resources import Resources
 from quorate.worker.settings import WorkerSettings
+from quorate.worker.steps.running.attempts import on_pause
 from quorate.worker.webhook_pace import is_paced
 from quorate.worker.worker import Worker
 
@@ -68,6 +69,7 @@ REPLAYED_STEPS = 50  # The time for the replays grows with the square of this.
 DRAIN_SECONDS = 1.0  # How long the end of a test waits for running handlers.
 LEAVE_SECONDS = 0.1  # How long the end of a test waits for clients to disconnect.
 IDLE_SECONDS = 60.0  # How long a test waits for an idle cluster.
+SKIP_SECONDS = 0.02  # The time between two retries that a wait for a result skips.
 _UNCOMMITTED = (
     "This test runs inside a database transaction. Tasks run on other threads, which neither see"
     " its rows nor get its locks, and `on_commit` never submits a task. Use"
@@ -106,7 +108,7 @@ class MemoryCluster:
             stack.callback(lambda: self._node_portal.run(node.aclose()))
             self._node_portal.run(self._start(node))
             at_end.callback(forget_clusters, self.url)  # Only when nothing can connect.
-            stack.enter_context(cluster_of_test(self.url))
+            stack.enter_context(cluster_of_test(self.url, on_wait=self._on_wait))
             stack.callback(stop_relays)
             stack.callback(self._workers_portal.close, _nothing())
             stack.callback(self.stop_workers)
@@ -215,7 +217,8 @@ class MemoryCluster:
 
         Raises:
             Exception: with *raise_failures*, that of the first task that has become a dead letter
-                since the last call. It is `TaskFailed` if no handler in this process raised one.
+                or has paused since the last call. If no handler in this process raised one, it is
+                `TaskFailed`, or `RuntimeError` for a pause.
             RuntimeError: a task has run 1,000 times.
             TimeoutError: the cluster is still busy after *timeout* seconds.
         """
@@ -262,6 +265,14 @@ class MemoryCluster:
             if any(block._from_testcase for db in opened for block in db.atomic_blocks):
                 error.add_note(_UNCOMMITTED)
 
+    def _on_wait(self, task_id: str) -> float | None:
+        """Keep a wait for a result from lasting for ever: see `ClientSettings.on_wait`."""
+        __tracebackhide__ = True
+        error, is_skipping = self._node_portal.run(self._skip_towards_pause(task_id))
+        if error is not None:
+            raise error
+        return SKIP_SECONDS if is_skipping else None
+
     def _settle(self, until: float, *, skips_long_runs: bool) -> int:
         """Wait until the workers are idle, and no outbox has a task. Returns `History.changes`."""
         # A task may add rows to an outbox, so repeat until a round submits and leases nothing.
@@ -284,6 +295,7 @@ class MemoryCluster:
     ) -> tuple[Worker, asyncio.Task[None]]:
         """Start a worker, and return it with its asyncio task once it has joined the cluster."""
         raised.set(self._history.raised)
+        on_pause.set(self._history.keep_pause)
         is_paced.set(False)
         await self._deployments.replace(self.url, handlers, declared)
         if any(handler.require_encryption for handler in handlers):
@@ -322,6 +334,16 @@ class MemoryCluster:
         if due_ms is not None:
             await self._skip_if_idle(due_ms, changes)
         return due_ms is not None
+
+    async def _skip_towards_pause(self, task_id: str) -> tuple[Exception | None, bool]:
+        """Returns the error of the task's pause, and whether a step is still on its way to one."""
+        changes, error = self._history.changes, self._history.pause_in(task_id)
+        if error is not None and self._idleness.has_lasted(changes):
+            return error, False
+        tasks = self._history.about_to_pause()
+        if tasks and (due_ms := self._clock.next_retry_ms(tasks)) is not None:
+            await self._skip_if_idle(due_ms, changes)
+        return None, bool(tasks)
 
     async def _skip_if_idle(self, until_ms: int, changes: int) -> bool:
         """`Clock.skip_towards`, unless work has begun since `_settle` returned *changes*."""

@@ -5,6 +5,7 @@ It changes nothing that is replicated. Use `History` on the node's event loop.
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from functools import cached_property
@@ -13,12 +14,14 @@ from typing import Any, Generic, TypeVar, cast
 import msgpack
 
 from quorate.base.values.events import Event
+from quorate.base.values.new_task import Policy
 from quorate.base.values.payloads import Stored
 from quorate.client.errors import TaskFailed
 from quorate.cluster.state_machine.bodies import Bodies
 from quorate.cluster.state_machine.machine import StateMachine
-from quorate.cluster.state_machine.model import FAILED, RETRYING
+from quorate.cluster.state_machine.model import BLOCKED, FAILED, RETRYING
 from quorate.cluster.state_machine.read_only.searches.queries import task_view
+from quorate.cluster.state_machine.records.pauses import is_paused_child, paused_tasks, pauses_of
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.conversion.encryption.envelopes import opened
@@ -26,8 +29,16 @@ from quorate.gateway.responses.tasks import serialize_task
 from quorate.protocol.wire.encoding import Format, serialize
 from quorate.testing.raised import Raised
 from quorate.worker.handler import Handler
+from quorate.worker.runs.garbage import keep_variables
 
 R = TypeVar("R")
+
+USUAL_ATTEMPTS = Policy().max_attempts
+_PAUSED = (
+    "The step {0.step!r} of the workflow {0.workflow_id} has paused, so the handler has not got"
+    " `StepFailed`. If it should, raise `GiveUp` in the step, or state `max_attempts`. To test"
+    " the pause itself, call `run_until_idle(raise_failures=False)`."
+)
 
 
 class SubmittedTask(Mapping[str, Any], Generic[R]):
@@ -91,6 +102,7 @@ class History:
 
     def __init__(self, machine: StateMachine) -> None:
         self.raised: Raised = {}
+        self._of_paused: dict[tuple[str, str], Exception] = {}  # By task id and step.
         self.runs: Counter[str] = Counter()  # The leases of each task since it was last cleared.
         self.changes = 0  # How many tasks were submitted or leased.
         self._machine = machine
@@ -98,7 +110,7 @@ class History:
         machine.state.bodies = _AllBodies(self._of_node)
         self._tasks: list[Task] = []
         self._retried: dict[str, Task] = {}
-        self._unreported: dict[str, Task] = {}  # Dead letters, oldest first.
+        self._unreported: dict[str, Task] = {}  # Dead letters and paused tasks, oldest first.
 
     def dispatch(self, *events: Event) -> None:
         """Handle the next events."""
@@ -114,7 +126,9 @@ class History:
                 self.runs[task.id] += 1
             elif event.kind == "step":
                 self._on_step(task, event.step or "")
-            elif event.kind == "failed" and not task.spec.plain.is_child:
+            elif event.kind == "paused" or (
+                event.kind == "failed" and not task.spec.plain.is_child
+            ):
                 self._unreported[task.id] = task
             elif event.status == RETRYING:
                 self._retried[task.id] = task
@@ -135,6 +149,7 @@ class History:
         """Drop all tasks, so that their memory can be freed."""
         for collection in (self._tasks, self._retried, self._unreported, self.raised):
             collection.clear()
+        self._of_paused.clear()
         self._machine.state.bodies = self._of_node
 
     def retried(self) -> list[Task]:
@@ -147,6 +162,24 @@ class History:
         }
         return list(self._retried.values())
 
+    def about_to_pause(self) -> list[Task]:
+        """Return the tasks that are past the usual attempts, and are retried until they pause."""
+        return list(filter(_is_about_to_pause, self.retried()))
+
+    def keep_pause(self, task_id: str, step: str, error: BaseException) -> None:
+        """Record the error with which a function pauses. Any thread may call this."""
+        if isinstance(error, Exception):
+            self._of_paused[task_id, step] = error
+            keep_variables(error)
+
+    def pause_in(self, task_id: str) -> Exception | None:
+        """Return the exception of a pause that blocks this task, if there is one."""
+        task = self._machine.state.task(task_id)
+        if task is None or task.status is not BLOCKED:
+            return None
+        blocked = (each for each in paused_tasks(task) if each.status is BLOCKED)
+        return next(map(self._error_of_pause, blocked), None)
+
     async def submitted(self, handler: Handler[..., R]) -> list[SubmittedTask[R]]:
         """Return the tasks of *handler*, oldest first."""
         return [
@@ -156,17 +189,32 @@ class History:
         ]
 
     async def take_failure(self) -> Exception | None:
-        """Return the exception of the first dead letter since the last call, if there is one."""
+        """Return the exception of the first dead letter or pause since the last call, if any."""
         tasks, self._unreported = self._unreported.values(), {}
-        task = next((letter for letter in tasks if letter.status is FAILED), None)
+        task = next((each for each in tasks if each.status is FAILED or pauses_of(each)), None)
         if task is None:
             return None
+        if task.status is not FAILED:
+            return self._error_of_pause(task)
+        error = self._raised_last(task)
+        return TaskFailed(await self._fields(task)) if error is None else error
+
+    def _error_of_pause(self, task: Task) -> Exception:
+        pause = pauses_of(task)[0]
+        is_local = pause.workflow_id == task.id
+        error = self._of_paused.get((task.id, pause.step)) if is_local else self._raised_last(task)
+        if error is None:
+            error = RuntimeError(pause.error)
+        if (note := _PAUSED.format(pause)) not in getattr(error, "__notes__", ()):
+            with contextlib.suppress(Exception):  # The exception may be immutable.
+                error.add_note(note)
+        return error
+
+    def _raised_last(self, task: Task) -> Exception | None:
         token, error = self.raised.get(task.id, (None, None))
         run = task.run
         # The last run may have ended in another way, such as a timeout.
-        if error is not None and run is not None and token == run.lease_token == run.accepted_token:
-            return error
-        return TaskFailed(await self._fields(task))
+        return error if run is not None and token == run.lease_token == run.accepted_token else None
 
     async def _fields(self, task: Task) -> Mapping[str, Any]:
         query = self._machine.state.answer
@@ -178,3 +226,11 @@ class History:
         response = serialize_task(view)
         fields: Mapping[str, Any] = msgpack.unpackb(await serialize(response, Format.MSGPACK))
         return fields
+
+
+def _is_about_to_pause(task: Task) -> bool:
+    if task.spec.plain.pauses and task.run is not None and task.run.attempts >= USUAL_ATTEMPTS:
+        return not is_paused_child(task)
+    steps = steps_of(task)
+    tried = [step.attempts for step in steps.open_steps() if not step.is_paused] if steps else []
+    return any(each and each.pauses and each.failed >= USUAL_ATTEMPTS for each in tried)

@@ -197,7 +197,7 @@ def _run_trials(item: pytest.Item, scope: Scope, points_max: int) -> _Plan:
         writes |= trial.files.at_risk() - first.files.of_drafts  # A fault may prevent a rename.
         has_crash_killed_task = trial.has_crashed and trial.dead_letter and not first.dead_letter
         if error_text is None and has_crash_killed_task:
-            error_text = f"a task has become a dead letter: {trial.dead_letter!r}"
+            error_text = f"a task has paused or become a dead letter: {trial.dead_letter!r}"
         if error_text is not None:
             # Before the first failure is blamed on a fault, the test must pass again without one.
             is_to_blame = trial.fault and (report.broken or _run_trial(item, Trial(scope)) is None)

@@ -25,8 +25,9 @@ from quorate.client.locks import LOCK_WAIT
 from quorate.testing.crashes.holdings import Holdings
 from quorate.testing.crashes.points import Call, Fault, Line, Moment, Untried
 from quorate.testing.crashes.statements import OBSERVER
+from quorate.testing.history import USUAL_ATTEMPTS
 from quorate.testing.node import Node
-from quorate.worker.context import Context, ignore
+from quorate.worker.context import Context, GiveUp, ignore
 from quorate.worker.executor import ENDED
 from quorate.worker.outcomes import GivenBack
 from quorate.worker.steps.core.replay import Replay
@@ -57,6 +58,10 @@ class WorkerDied(BaseException):
 
 class AnswerLost(ConnectionError):
     """A step's function or a child has had its effect, but its caller must not learn that."""
+
+
+class LastAnswerLost(AnswerLost, GiveUp):
+    """Fails a step that would pause, as `quorate resume --fail` does, to try the compensations."""
 
 
 def watch(trial: Trial, node: Node, context: Context) -> Iterator[None]:
@@ -295,7 +300,8 @@ class WatchedRun:
             what = f"the {description} had its effect and then raised, in every attempt"
             self.trial.fault, self.trial.losing = Fault(what, _last_line.get()), attempts
         if self.trial.losing == attempts:
-            raise AnswerLost(f"a crash test has dropped the answer of the {description}")
+            lost = AnswerLost if self._context.attempt < USUAL_ATTEMPTS else LastAnswerLost
+            raise lost(f"a crash test has dropped the answer of the {description}")
 
     def _cancel(self, fault: Fault) -> None:
         self.trial.fault = fault

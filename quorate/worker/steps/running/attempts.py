@@ -10,6 +10,8 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+from collections.abc import Callable
+from contextvars import ContextVar
 from functools import partial
 from threading import Thread
 from typing import TYPE_CHECKING, Any, cast
@@ -38,6 +40,11 @@ if TYPE_CHECKING:
 
 THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
 _PAUSED = ", and pauses until `quorate resume {}`"
+
+# A test's cluster sets this. It gets the task's id, the step's name and the last attempt's error.
+on_pause: ContextVar[Callable[[str, str, BaseException], None] | None] = ContextVar(
+    "quorate.on_pause", default=None
+)
 
 log = logging.getLogger("quorate.worker.steps.attempts")
 
@@ -393,6 +400,8 @@ class Attempts:
                 fields = {"error": fields["error"]}
             if self._pauses_at_last(step) and not isinstance(error, GiveUp):
                 replay.backs_off(step, {**fields, "attempt": self._attempt_fields(step)})
+                if (keep := function.variables.get(on_pause)) is not None:
+                    keep(self._context.task_id, step.name, error)
                 advice = _PAUSED.format(self._context.task_id)
                 self._log(function, error, is_final=True, advice=advice)
             else:
