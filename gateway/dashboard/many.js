@@ -69,18 +69,17 @@ const dryRun = (action, filter) =>
 		change("POST", `tasks/${action}`, { ...filter, dry_run: true }, SEARCH_MS),
 	);
 
-/** After a cancel of failed tasks, a resume takes those that still owe a step. */
+/** After a cancel of failed tasks, count those that still match. */
 async function findOwing(filter) {
-	const plan = await dryRun("resume", filter).catch(() => null);
-	const groups = plan?.groups.filter(({ cancelled }) => cancelled) ?? [];
-	warnOfOwing(groups.reduce((sum, { count }) => sum + count, 0));
+	const plan = await dryRun("cancel", filter).catch(() => null);
+	warnOfOwing(plan?.matching);
 }
 
 function warnOfOwing(count) {
 	if (!count) return;
 	const which = counted(count, "workflow stays", "workflows stay");
-	const why = "a compensation or a shielded step has failed";
-	notify(`${which} failed, because ${why}. Resume finishes the cancel.`, { stays: true });
+	const why = "a compensation has begun, or a shielded step has failed";
+	notify(`${which} failed, because ${why}. Check the steps, and resume to finish the cancel.`, { stays: true });
 }
 
 async function resumeAll(filter, queue) {

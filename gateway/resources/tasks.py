@@ -152,8 +152,8 @@ FORCE = Field(
 async def cancel(call: Call, task_id: str, query: FieldValues) -> Reply[types.CancelledTask]:
     """Cancel a task. If the task is running or has steps, its handler is told to stop.
 
-    A failed workflow wakes, and may compensate. If one of its compensations or shielded steps has
-    failed, it stays a dead letter, and a resume finishes the cancellation.
+    A failed workflow wakes, and may compensate. If it has begun to compensate already, or a
+    shielded step has failed, its `status` stays `failed`, and a resume finishes the cancellation.
     """
     command = Cancel(task_id, force=bool(query[FORCE]))
     reply = cast("Reply[types.CancelledTask]", await move_task(call, command))

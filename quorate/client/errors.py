@@ -7,7 +7,7 @@ QuorateError
 │   ├── Unauthorized        the nodes need a valid token
 │   ├── Forbidden           the token lacks a role, or is not valid for the queue
 │   ├── TaskUnknown
-│   ├── TaskEnded           the task takes no more signals
+│   ├── TaskEnded           the task takes no more signals, and no cancel
 │   ├── StepsFull           the task has too many steps to take a signal
 │   ├── WorkerUnknown       the worker must register first
 │   ├── WorkerLost          the worker's session has ended: register again
@@ -75,7 +75,7 @@ class TaskUnknown(RequestRefused):
 
 
 class TaskEnded(RequestRefused):
-    """The task has ended, so it takes no more signals, and an awaited step will not come."""
+    """The task has ended, so it takes no signal or cancel, and an awaited step will not come."""
 
 
 class StepsFull(RequestRefused):
@@ -146,6 +146,7 @@ _BY_CODE: Mapping[str, type[RequestRefused]] = {
     "forbidden": Forbidden,
     "task_unknown": TaskUnknown,
     "task_ended": TaskEnded,
+    "not_cancellable": TaskEnded,
     "steps_full": StepsFull,
     "worker_unknown": WorkerUnknown,
     "worker_lost": WorkerLost,

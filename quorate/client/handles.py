@@ -442,6 +442,9 @@ class Handle(Generic[R]):
 
         Args:
             force: end the task and its descendants at once. No compensation runs.
+
+        Raises:
+            TaskEnded: the task has completed or expired.
         """
         self._known_index = None  # A stale read could miss this change.
         return await self._client.cancel(self.id, force=force)

@@ -161,15 +161,16 @@ class Tasks(Calls):
         """Cancel a waiting task, or ask the worker of a running one to stop. Returns the task.
 
         If compensations continue, the field `spared` names them. A failed workflow wakes, and may
-        compensate. If a compensation or a shielded step has failed, it stays a dead letter, and
-        remembers the cancel.
+        compensate. If it has begun to compensate already, or a shielded step has failed, its
+        handler does not get the cancel. Its `status` then stays `failed`, and the cancel holds
+        against later resumes.
 
         Args:
             task_id: the task's id.
             force: end the task and its descendants at once. No compensation runs.
 
         Raises:
-            RequestRefused: the task has completed or expired (`not_cancellable`).
+            TaskEnded: the task has completed or expired (`not_cancellable`).
             TaskUnknown: there is no task with this id, or it is no longer kept.
         """
         return await self.call("cancel", {"id": task_id, **({"force": True} if force else {})})

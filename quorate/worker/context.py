@@ -376,6 +376,8 @@ class Context:
     def submit(self, name: str, task: Any, /, *args: Any, **kwargs: Any) -> Step[str]:
         """Start a task once, and return its id. It is no child, so it outlives the workflow.
 
+        Like a child, it ignores the queue's `max_length`, and waits while the cluster is full.
+
         Args:
             name: the step's name.
             task: a handler, or a `Submission`.

@@ -221,7 +221,10 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		await this.#call("signal", body, { signal });
 	}
 
-	/** Cancel the task, and return its status. A failed workflow wakes, and may compensate. */
+	/**
+	 * Cancel the task, and return its status. A failed workflow wakes, and may compensate. It stays
+	 * `failed` if it has begun to compensate already, or if a shielded step has failed.
+	 */
 	async cancel(options: CancelOptions = {}): Promise<Status> {
 		const { force, signal, onSpared } = only(options, "force", "signal", "onSpared");
 		await this.#confirmType(signal);

@@ -49,14 +49,20 @@ EVICTED: Final = "evicted"  # The reason in the event of a task that is evicted 
 
 
 def claim(
-    state: State, tasks: list[NewTask], *, keys: int, later: int = 0, stored: int = 0
+    state: State,
+    tasks: list[NewTask],
+    *,
+    keys: int,
+    later: int = 0,
+    stored: int = 0,
+    is_of_step: bool = False,
 ) -> Refused | None:
     """Reserve memory for new tasks and their idempotency keys, or return a refusal.
 
     *keys* is the number of new keys. The records that tasks share (`TaskSpec` and `EntryStamp`) are
     not reserved. The function `share` accounts for them later. *later* more bytes must be free,
     but are not reserved either, and so must the memory of new specs with `meta`. The disk needs
-    space for *stored* more bytes.
+    space for *stored* more bytes. A task that *is_of_step* may use the whole quota.
     """
     need = sizes.KEY_BYTES * keys
     with_meta: dict[TaskSpec, None] = {}
@@ -78,7 +84,7 @@ def claim(
         what="tasks to come need",
         cause=("no_memory_for_tasks",),
         stored=stored,
-        parts=_PARTS_KEPT if is_only_run else _PARTS_UNENDED,
+        parts=_PARTS if is_of_step else (_PARTS_KEPT if is_only_run else _PARTS_UNENDED),
     )
     if refused is None:
         state.bytes_used -= later  # `claim_bytes` has reserved these too.

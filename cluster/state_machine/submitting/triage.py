@@ -6,9 +6,11 @@ Nothing changes until the claim succeeds, so a refusal leaves the state as it wa
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
-from quorate.base.values.new_task import Extras, Idempotency, NewTask, is_same_body
-from quorate.base.values.rule_versions import ERASING_FROM
+from quorate.base.values import payloads
+from quorate.base.values.new_task import NO_EXTRAS, Extras, Idempotency, NewTask, is_same_body
+from quorate.base.values.rule_versions import ERASING_FROM, STEP_SUBMISSIONS_FROM
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.archive.records import Archive
 from quorate.cluster.state_machine.archive.terms import KEY_PREFIX
@@ -18,7 +20,8 @@ from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.idempotency import idempotency_keys
 from quorate.cluster.state_machine.idempotency.records import slot_of
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.queue_patterns import Patterns
+from quorate.cluster.state_machine.model import PROCESSING
+from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records.queues import Queue
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
@@ -26,7 +29,9 @@ from quorate.cluster.state_machine.submitting import origins, same_id
 from quorate.cluster.state_machine.tasks import uploads
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.unique import duplicates
-from quorate.cluster.state_machine.workflows.steps import dependencies
+from quorate.cluster.state_machine.workflows.steps import dependencies, headroom
+
+_ID_VERSION_AT: Final = 14  # The digit of a UUID that has its version.
 
 
 def require_looked_up(state: State, new_tasks: Sequence[NewTask], visible: Patterns) -> None:
@@ -116,7 +121,13 @@ class Triage:
         with_data = (added + debounced.replacing) if debounced else added
         if refused := uploads.check(state, with_data):
             return refused
-        if state.tables.queues.with_settings and (refused := _over_length(state, added)):
+        may_be_of_step = len(added) == 1 and added[0].extras is not None
+        workflow = _workflow_of(state, added[0], self._visible) if may_be_of_step else None
+        if workflow is not None:
+            refused = headroom.refuse_children(state, workflow)
+        else:
+            refused = _over_length(state, added) if state.tables.queues.with_settings else None
+        if refused:
             return refused
 
         if self._unique:
@@ -125,7 +136,14 @@ class Triage:
         if debounced:
             later += debounced.memory
             stored = debounced.stored
-        return quota.claim(state, added, keys=keys, later=later, stored=stored)
+        before, is_of_step = state.bytes_used, workflow is not None
+        refused = quota.claim(
+            state, added, keys=keys, later=later, stored=stored, is_of_step=is_of_step
+        )
+        if workflow is not None and refused is None:
+            on_disk = payloads.new_stored_size(added[0].payload)
+            headroom.charge(state, workflow, state.bytes_used - before, on_disk)
+        return refused
 
     def _earlier_body(self, key: Idempotency) -> bytes | None:
         """The body for which a key is stored, or was used earlier in this command.
@@ -171,6 +189,19 @@ class Triage:
             return True
         self._unique[identities[0]] = None
         return False
+
+
+def _workflow_of(state: State, new: NewTask, visible: Patterns) -> Task | None:
+    """The running workflow whose step submits *new*, which then gets space as a child does.
+
+    Such a task has the workflow as its origin, and the step's key as its id, which is a UUIDv8.
+    """
+    origin = (new.extras or NO_EXTRAS).origin
+    if origin is None or state.machine_version < STEP_SUBMISSIONS_FROM:
+        return None
+    task = state.task(origin) if new.id.startswith("8", _ID_VERSION_AT) else None
+    is_running = task is not None and task.status is PROCESSING
+    return task if task and is_running and matches(visible, task.spec.queue) else None
 
 
 def _over_length(state: State, tasks: Iterable[NewTask]) -> Refused | None:

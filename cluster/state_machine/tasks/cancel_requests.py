@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from quorate.base.values.new_task import NO_EXTRAS
-from quorate.base.values.rule_versions import HELD_CANCEL_FROM, STEPS_FROM
+from quorate.base.values.rule_versions import HELD_CANCEL_FROM, STEPS_FROM, UNSEEN_CANCELS_FROM
 from quorate.base.values.step_values import (
     CANCEL,
     OPEN,
@@ -158,6 +158,9 @@ def _request(state: State, task: Task) -> bool:
         return True
     is_news = _remember(state, task)
     if compensations.owes_steps(task):  # Only a resume runs a failed step again.
+        return is_news
+    if state.machine_version >= UNSEEN_CANCELS_FROM and compensations.has_begun(task):
+        # A replay would raise the old failure and never the request, and then seem to be cancelled.
         return is_news
     retries.block_again(state, task)
     step_retries.cancel_failures(state, task, awaits_children=True)

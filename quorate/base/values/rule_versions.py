@@ -391,3 +391,7 @@ KEPT_CHECKPOINTS_FROM: Final = 13
 CUT_OFF_FROM: Final = 13
 # A filter can select paused tasks, and a resume can fail a step (`workflows/unpausing.py`).
 PAUSED_STEPS_FROM: Final = 13
+# A cancel does not wake a dead letter that has begun to compensate (`tasks/cancel_requests.py`).
+UNSEEN_CANCELS_FROM: Final = 13
+# The task of a step's `context.submit` gets space as a child does (`submitting/triage.py`).
+STEP_SUBMISSIONS_FROM: Final = 13

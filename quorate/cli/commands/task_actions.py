@@ -38,6 +38,8 @@ ActionName = Literal["cancel", "run_now", "wake", "delete"]
 
 _PREVIEWED_MAX = 100  # How many ids one preview request takes.
 _OWES = "a compensation or a shielded step has failed"
+_STAYS = "it has begun to compensate, or a shielded step has failed"
+_UNSEEN = "its handler has already compensated for a failure, and would never see the cancel"
 
 ids_argument = click.argument("task_ids", metavar="[ID]...", nargs=-1)
 all_option = click.option(
@@ -80,6 +82,27 @@ async def _run_one_now(client: Client, task_id: str) -> Row:
     return task
 
 
+async def _cancel_one(client: Client, task_id: str, *, force: bool) -> Row:
+    """Cancel a task. If it stays a dead letter, say why, and what finishes the cancel."""
+    task = await client.cancel(task_id, force=force)
+    if task["status"] != "failed":
+        return task
+    why, advice = _STAYS, f"To finish it: quorate resume {task_id}"
+    with suppress(RequestRefused):  # The cancel has succeeded all the same.
+        (group,) = (await client.resume_preview(task_id))["groups"]
+        why = _OWES
+        if group["group"] and not group["unfinished_compensations"]:
+            names, why = ", ".join(group["compensations"]), _UNSEEN
+            advice = (
+                f"If all is undone: quorate cancel --force {task_id}. If these steps have undone"
+                f" nothing ({names}), name each of them, so that the handler gets the cancel:"
+                f" quorate resume {task_id} --past COMPENSATION"
+            )
+    remark = f"stays a dead letter, because {why}. It remembers the cancel"
+    echo(f"quorate: {task_id} {remark}. {advice}", err=True)
+    return task
+
+
 _CANCEL = _Action("cancel", "cancelled", Client.cancel, Client.cancel_tasks)
 _RUN_NOW = _Action("run_now", "made due", _run_one_now, Client.run_tasks_now)
 _WAKE = _Action("wake", "woken", Client.wake, Client.wake_tasks)
@@ -112,7 +135,7 @@ def cancel(*, force: bool, **options: Any) -> int:
     """
     if force and not options["task_ids"]:
         raise click.UsageError("--force requires IDs")
-    return _run(_CANCEL._replace(one=partial(Client.cancel, force=force)), **options)
+    return _run(_CANCEL._replace(one=partial(_cancel_one, force=force)), **options)
 
 
 @click.command("run-now", short_help="End the backoff of retrying tasks.")
@@ -345,8 +368,15 @@ async def _warn_of_owed_steps(client: Client, filters: Any) -> None:
     """Warn if a bulk cancel has left workflows failed, because only a resume can finish them."""
     with suppress(RequestRefused):  # The cancel has succeeded all the same.
         preview = await client.resume_preview(**filters)
-        if groups := [group for group in preview["groups"] if group["cancelled"]]:
-            count = sum(group["count"] for group in groups)
+        groups = [group for group in preview["groups"] if group["cancelled"]]
+        count = sum(group["count"] for group in groups)
+        if (others := await client.count_tasks("cancel", **filters) - count) > 0:
+            echo(
+                f"quorate: still failed: {number_of_tasks(others)} that no resume by filters takes."
+                " A workflow that has compensated never sees a cancel. For advice, cancel it by ID",
+                err=True,
+            )
+        if groups:
             command = advised_resume(*as_arguments(filters))
             echo(
                 f"quorate: still failed: {number_of_tasks(count)}, such as {groups[0]['example']},"
@@ -386,9 +416,6 @@ async def apply_to(
         if spared := ", ".join(task.get("spared", ())):
             advice = f"`quorate cancel --force {task_id}` stops them"
             echo(f"quorate: these compensations go on: {spared}; {advice}", err=True)
-        elif task["status"] == "failed" and task.get("cancel_requested"):
-            advice = f"It remembers the cancel. To finish it: quorate resume {task_id}"
-            echo(f"quorate: {task_id} stays a dead letter, because {_OWES}. {advice}", err=True)
         elif task.get("step_counts") and task["cancel_requested"] and not task["finished_at"]:
             effect = "its handler decides what is undone, which may be nothing"
             echo(f"quorate: {task_id} is being cancelled: {effect}", err=True)

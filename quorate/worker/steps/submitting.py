@@ -11,12 +11,16 @@ from typing import TYPE_CHECKING, Any
 
 from quorate.client.errors import RequestRefused
 from quorate.client.submissions import Submission
+from quorate.worker.retry import Retry
 
 if TYPE_CHECKING:
     from quorate.worker.steps.kinds import Single
 
 # The first attempt had another body, such as an earlier `run_at`, or its task was deleted since.
 _OF_USED_KEY = ("idempotency_conflict", "task_deleted")
+# The step waits for space, as a child does. Only earlier rules refuse it for a full queue.
+_OF_SPACE = ("cluster_full", "idempotency_full", "queue_full")
+_WAIT_SECONDS = 2.0
 
 
 def submit(step: Single, given: Submission[Any]) -> str:
@@ -35,4 +39,6 @@ def submit(step: Single, given: Submission[Any]) -> str:
         has_own_key = submission.options["idempotency_key"] == task_id
         if refused.code == "id_conflict" or (has_own_key and refused.code in _OF_USED_KEY):
             return task_id
+        if refused.code in _OF_SPACE:
+            raise Retry(refused.detail, after=_WAIT_SECONDS, counts=False) from None
         raise

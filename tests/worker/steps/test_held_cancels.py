@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from quorate import RequestRefused, task
+from quorate import RequestRefused, StepFailed, TaskEnded, task
 
 pytestmark = pytest.mark.slow
 
@@ -102,6 +102,57 @@ def test_a_dead_letter_with_a_failed_compensation_remembers_the_cancel(shop):
     shop.follow(notice)
 
     assert (shop.effects, handle.status()) == ("charge ship refund", "cancelled")
+
+
+def alerting(shop):
+    @task("order")
+    async def order(context):
+        try:
+            await shop.step(context, "charge")
+            await shop.step(context, "ship")
+        except StepFailed:
+            await shop.step(context, "alert")
+            raise
+        except asyncio.CancelledError:
+            await shop.step(context, "refund")
+            raise
+
+    return order
+
+
+def test_a_dead_letter_whose_handler_would_not_see_the_cancel_stays_and_remembers_it(shop):
+    handle = shop.begin(alerting(shop), broken="ship")
+
+    assert handle.cancel()["status"] == "failed"
+    assert "still failed: 1 task" in shop.run("cancel", "--status", "failed", "--yes").stderr
+    shop.client.resume_tasks(all=True)
+    assert (shop.effects, handle.status()) == ("charge ship alert", "failed")
+
+    notice = shop.run("cancel", handle.id).stderr
+    assert "would never see the cancel" in notice
+    shop.follow(notice, COMPENSATION="alert")
+
+    assert (shop.effects, handle.status()) == ("charge ship alert refund", "cancelled")
+
+
+def test_a_child_that_would_not_see_the_cancel_stays_while_its_parent_obeys(shop):
+    order = alerting(shop)
+    handle = shop.begin(parent_of(shop, order), order, broken="ship")
+    child = shop.child(handle, "bill#1")
+
+    handle.cancel()
+
+    assert (shop.effects, handle.status()) == ("charge ship alert close", "cancelled")
+    assert child.status() == "failed"
+    shop.follow(shop.run("cancel", child.id).stderr, COMPENSATION="alert")
+    assert (shop.effects, child.status()) == ("charge ship alert close refund", "cancelled")
+
+
+def test_a_late_cancel_raises_as_a_late_signal_does(shop):
+    handle = shop.begin(shop.saga())
+
+    with pytest.raises(TaskEnded):
+        handle.cancel()
 
 
 def test_force_ends_any_dead_letter(shop):

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from quorate import BlockingClient, Context, Submission, task
+from quorate import BlockingClient, Context, RequestRefused, StepFailed, Submission, configure, task
 from tests.worker.steps.trail import settle, started
 
 
@@ -130,3 +130,42 @@ async def test_a_tests_context_hands_over_the_submission():
 def test_mistakes_are_refused(work, message):
     with pytest.raises((TypeError, ValueError), match=message):
         Context().submit("survey", work, "Ann")
+
+
+def test_a_full_queue_refuses_only_ordinary_submissions(quorate_cluster):
+    @task("order", max_attempts=1)
+    async def order(context: Context) -> None:
+        await context.submit("ask", later, "Ann")
+        with pytest.raises(StepFailed, match="queue_full"):
+            await context.step("ask directly", lambda: later.submit("Bob").id)
+
+    later = survey.using(queue="surveys")
+    BlockingClient().set_queue("surveys", max_length=1)
+    later.submit("Cem")
+
+    assert started(quorate_cluster, order).status() == "completed"
+    assert len(quorate_cluster.submitted(survey)) == 2
+
+
+def test_the_step_waits_for_space_without_using_an_attempt(quorate_cluster):
+    refusals = ["cluster_full", "idempotency_full", "queue_full"]
+
+    def refuse(_submission):
+        if refusals:
+            raise RequestRefused(429, {"code": refusals.pop()})
+
+    @task("order", max_attempts=1)
+    async def order(context: Context) -> None:
+        await context.submit("ask", survey, "Ann")
+
+    quorate_cluster.serve(order)
+    handle = order.submit()
+    configure(before_submit=[refuse])
+    try:
+        for _ in range(4):
+            settle(quorate_cluster)
+            quorate_cluster.advance(3)
+    finally:
+        configure(before_submit=[])
+
+    assert (handle.status(), refusals) == ("completed", [])

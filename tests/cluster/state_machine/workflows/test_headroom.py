@@ -2,14 +2,15 @@
 
 import pytest
 
-from quorate.base.values.rule_versions import HEADROOM_FROM
+from quorate.base.values.new_task import Extras
+from quorate.base.values.rule_versions import HEADROOM_FROM, STEP_SUBMISSIONS_FROM
 from quorate.base.values.step_values import FIFTH_REPLAY, FOURTH_REPLAY
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.disk.part import SetDiskQuota
 from quorate.cluster.state_machine.memory import disk_quota
 from quorate.cluster.state_machine.read_only.wanted_slots import CountMissingSlots
 from quorate.cluster.state_machine.scheduling.commands import Offer, PauseQueue, ResumeQueue
-from quorate.cluster.state_machine.tasks.commands import Cancel
+from quorate.cluster.state_machine.tasks.commands import Cancel, Submit
 from quorate.cluster.state_machine.workflows.steps import headroom
 from tests.cluster.state_machine.read_only.problems.test_counts import stuck
 from tests.cluster.state_machine.workflows.conftest import WorkflowDriver, new, saved, sleep
@@ -241,3 +242,39 @@ def test_the_memory_quota_counts_too():
     cluster.machine.state.memory_bytes_max = cluster.machine.bytes_used
 
     assert headroom.full_quota(cluster.machine.state) == "memory_bytes_max"
+
+
+def submit_from(cluster, origin, id_version=8):
+    task = new(f"01234567-89ab-{id_version}def-9123-456789abcdef", type="other")
+    reply = cluster.do(Submit((task._replace(extras=Extras(origin=origin)),)))
+    return getattr(reply, "refusal", None)
+
+
+@pytest.mark.parametrize(
+    ("version", "origin", "options", "refusal"),
+    [
+        (STEP_SUBMISSIONS_FROM, "a", {}, None),
+        (STEP_SUBMISSIONS_FROM - 1, "a", {}, Refusal.CLUSTER_FULL),
+        (STEP_SUBMISSIONS_FROM, "a", {"id_version": 7}, Refusal.CLUSTER_FULL),
+        (STEP_SUBMISSIONS_FROM, "ballast", {}, Refusal.CLUSTER_FULL),
+        (STEP_SUBMISSIONS_FROM, "gone", {}, Refusal.CLUSTER_FULL),
+    ],
+)
+def test_only_the_step_of_a_running_workflow_submits_beyond_the_limit_of_new_tasks(
+    version, origin, options, refusal
+):
+    cluster = Cluster("a", version=version).fill(6)
+
+    assert submit_from(cluster, origin, **options) is refusal
+
+
+def test_in_a_full_cluster_only_a_borrower_submits_and_owes_that():
+    cluster = Cluster("a", version=STEP_SUBMISSIONS_FROM).fill(6)
+    cluster.add("a", saved("s", PART * 3))
+    assert submit_from(cluster, "a") is Refusal.CLUSTER_FULL
+    cluster.leave("a")
+    assert cluster.told() == {"a": False}
+
+    assert submit_from(cluster, "a") is None
+
+    assert cluster.machine.state.of(headroom.Debts).total > 0

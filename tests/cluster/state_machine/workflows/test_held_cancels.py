@@ -88,12 +88,15 @@ def test_a_failed_child_that_is_gone_keeps_no_parent_waiting(driver):
     assert driver.status("a") == "pending"
 
 
-def test_a_failure_to_which_the_handler_has_reacted_stays(driver):
+@pytest.mark.parametrize(("rules", "status"), [(12, "pending"), (13, "failed")])
+def test_a_failure_to_which_the_handler_has_reacted_stays(rules, status):
+    driver = Clerk(rules)
     driver.undo("a", REFUND)
 
     driver.then(Cancel("a"))
 
-    assert (driver.status("a"), driver.ends("a")["ship"]) == ("pending", "failed")
+    assert (driver.status("a"), driver.ends("a")["ship"]) == (status, "failed")
+    assert driver.task("a").cancel_requested
 
 
 def test_a_timeout_and_a_rejection_give_way_to_the_cancel(driver):

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from quorate.base.values.step_values import (
     CANCEL,
+    CLEANUP,
     DEPENDENCY_PREFIX,
     FOURTH_REPLAY,
     StepKind,
@@ -113,9 +114,10 @@ class CancelPromises:
             return
         if command.force or not old.spec.has_steps:
             is_right = new.status is TaskStatus.CANCELLED
-        else:  # It stays a dead letter only if it owes a compensation or a shielded step.
+        else:  # It stays a dead letter only if it has begun to compensate, or owes a step.
             unfinished = [step for step in old.work() if step.status is not StepStatus.COMPLETED]
-            may_stay = any(step.compensates for step in unfinished)
+            has_begun = any(step.compensates not in (None, CLEANUP) for step in old.steps.values())
+            may_stay = has_begun or any(step.compensates for step in unfinished)
             is_right = CANCEL in new.steps and (may_stay or not new.status.is_final)
         if not is_right:
             yield _REMEMBERED, what
