@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from quorate.base.values.events import Event
+from quorate.base.values.rule_versions import CUT_OFF_FROM
 from quorate.chaos.checkers.events import ENDS_LEASE
 from quorate.chaos.simulation.invariants.entries import Finding, Replies
 from quorate.chaos.simulation.workload import Workload
 from quorate.cluster.state_machine.machine import StateMachine
+from quorate.cluster.state_machine.schedules.commands import RunSchedule
 from quorate.cluster.state_machine.scheduling.commands import Heartbeat, Register, Renewed
+from quorate.cluster.state_machine.tasks.commands import Retry
 
 RULE = "a task with one attempt returns to its queue if, and only if, it has not started"
+NAMED = "no filter resumes a task that was cut off"
 
 
 class StartPromises:
@@ -21,6 +25,7 @@ class StartPromises:
         self._machine = machine
         self._reporters: set[str] = set()  # The workers that report starts.
         self._unstarted: dict[str, int | None] = {}  # The token of each task that awaits its start.
+        self._cut_off: set[int] = set()  # The numbers of such dead letters.
 
     def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check one log entry."""
@@ -37,6 +42,10 @@ class StartPromises:
             if task is None or task.run is None or not task.spec.plain.is_at_most_once:
                 continue
             is_cut_off = event.kind == "failed" and "was cut off" in (event.error or "")
+            needs_id = not task.spec.is_child and self._machine.version >= CUT_OFF_FROM
+            yield from self._check_resume(
+                replies, event, task.number, is_cut_off=is_cut_off and needs_id
+            )
             if event.kind == "released" and task.id not in self._unstarted:
                 yield RULE, f"{task.id} may start again"
             elif is_cut_off and task.id in self._unstarted:
@@ -45,6 +54,16 @@ class StartPromises:
                 self._unstarted[task.id] = task.run.lease_token
             elif event.kind in ENDS_LEASE:
                 self._unstarted.pop(task.id, None)
+
+    def _check_resume(
+        self, replies: Replies, event: Event, number: int, *, is_cut_off: bool
+    ) -> Iterator[Finding]:
+        if is_cut_off:
+            self._cut_off.add(number)
+        elif event.kind == "ready" and number in self._cut_off:
+            self._cut_off.remove(number)
+            if not any(isinstance(command, Retry | RunSchedule) for command, _ in replies):
+                yield NAMED, f"{event.task_id}"
 
 
 WORKLOAD = Workload(profiles={}, invariants=(StartPromises,))

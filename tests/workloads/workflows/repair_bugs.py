@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
 
+from quorate.base.values.rule_versions import NEWEST_VERSION
 from quorate.base.values.step_values import CANCEL
+from quorate.chaos.simulation.bugs import patching
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations import deleting, resumes
 from quorate.cluster.state_machine.tasks import cancel_requests, retries
@@ -18,7 +21,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_retries,
     steps,
 )
-from tests.workloads.workflows.bugs import bug_in, skip_bug
+from tests.workloads.workflows.bugs import GROUP, bug_in, skip_bug
 
 # Keys and ids.
 
@@ -56,6 +59,15 @@ def _resumes_drop_cancels(original: Any, task: Any, *args: Any, **kwargs: Any) -
 )
 def _dead_cancels_lost(original: Any, state: Any, task: Any) -> Any:
     return (task.status is FAILED and compensations.owes_steps(task)) or original(state, task)
+
+
+@patching.planted(
+    "unseen-cancels-end", "a compensated dead letter stays one", profile="sagas", group=GROUP
+)
+def _unseen_cancels_end(stack: ExitStack) -> None:
+    patching.replace(
+        stack, cancel_requests, "UNSEEN_CANCELS_FROM", lambda _original: NEWEST_VERSION + 1
+    )
 
 
 @bug_in(

@@ -149,6 +149,7 @@ class Change(NamedTuple):
     reply: Any = None
     erased: tuple[str, ...] = ()  # The tasks that an erasure has removed.
     operations: tuple[str, ...] = ()  # The ids of the operations that have changed tasks.
+    rules: int = 0
 
     @property
     def accepted(self) -> Command[Any] | None:
@@ -360,6 +361,7 @@ class _Replay:
                 is_passed_on=is_settled and not machine.state.of(KeptChildren).released,
                 erased=tuple(id_ for id_ in before if is_erasure and id_ not in after),
                 operations=tuple(op.id for op, done in self._done.items() if op.done > done),
+                rules=machine.version,
             )
         )
         self._done = {op: op.done for op in machine.state.of(Operations).open.values()}

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.values.rule_versions import UNSEEN_CANCELS_FROM
 from quorate.base.values.step_values import (
     CANCEL,
     CLEANUP,
@@ -29,6 +30,7 @@ _KEPT_KEYS = "a step keeps its key unless new keys are asked for"
 _NEW_KEYS = "a resume that goes back gives new keys"
 _HOLDS = "only a resume from a step overrides a cancel"
 _REMEMBERED = "a dead letter accepts and remembers a cancel"
+_STAYS = "a dead letter that has compensated stays one after a cancel"
 _UNSAVED = "unsaved#1"  # Stands for any step that no run has saved.
 
 
@@ -119,6 +121,9 @@ class CancelPromises:
             has_begun = any(step.compensates not in (None, CLEANUP) for step in old.steps.values())
             may_stay = has_begun or any(step.compensates for step in unfinished)
             is_right = CANCEL in new.steps and (may_stay or not new.status.is_final)
+            has_compensated = any(s.compensates not in (None, CLEANUP) for s in old.work()[-1:])
+            if has_compensated and change.rules >= UNSEEN_CANCELS_FROM and new.status is not FAILED:
+                yield _STAYS, what
         if not is_right:
             yield _REMEMBERED, what
 
