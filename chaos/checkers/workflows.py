@@ -163,7 +163,9 @@ def _is_overtaken(step: SeenStep, listing: StepList) -> bool:
     """Whether a cancel of the task, or of the child of *step*, may have replaced its failure."""
     statuses = {other.name: other.status for other in listing.steps}
     may_be_cancelled = CANCEL in statuses or step.task_id is not None
-    is_replaced = step.status != "completed" and statuses.get(step.name) in (OPEN, "cancelled")
+    # A child that has begun to compensate stays failed, so its step fails again.
+    ends = (OPEN, "cancelled", "failed") if step.task_id else (OPEN, "cancelled")
+    is_replaced = step.status != "completed" and statuses.get(step.name) in ends
     return may_be_cancelled and is_replaced
 
 

@@ -236,9 +236,9 @@ class Change(NamedTuple):
             for name, step in old.steps.items()
             if step.status in (StepStatus.FAILED, StepStatus.CANCELLED)
             if (now := new.steps.get(name)) and now.position != step.position
-            # A child that owes a compensation stays failed.
+            # A child that has begun to compensate stays failed.
             if now.status in (OPEN, StepStatus.CANCELLED)
-            or (step.task_id and now.error == step.error)
+            or (step.task_id and now.status is StepStatus.FAILED)
         ]
 
     def is_replaced(self, task_id: str) -> bool:
