@@ -79,7 +79,9 @@ function warnOfOwing(count) {
 	if (!count) return;
 	const which = counted(count, "workflow stays", "workflows stay");
 	const why = "a compensation has begun, or a shielded step has failed";
-	notify(`${which} failed, because ${why}. Check the steps, and resume to finish the cancel.`, { stays: true });
+	notify(`${which} failed, because ${why}. Check the steps, and resume to finish the cancel.`, {
+		stays: true,
+	});
 }
 
 async function resumeAll(filter, queue) {

@@ -83,7 +83,8 @@ const reachOf = async (action, task) =>
 
 const AFTER_CANCEL = {
 	cancelled: "The task is cancelled.",
-	failed: "The task stays failed, because it has begun to compensate, or a shielded step has failed. It remembers the cancel. Check its steps, and resume it to finish.",
+	failed:
+		"The task stays failed, because it has begun to compensate, or a shielded step has failed. It remembers the cancel. Check its steps, and resume it to finish.",
 };
 
 /** Workflows get no undo button: a cancellation runs compensations, which a resume cannot undo. */

@@ -62,7 +62,7 @@ def _dead_cancels_lost(original: Any, state: Any, task: Any) -> Any:
 
 
 @patching.planted(
-    "unseen-cancels-end", "a compensated dead letter stays one", profile="sagas", group=GROUP
+    "unseen-cancels-end", "a compensated dead letter stays one", profile="trees", group=GROUP
 )
 def _unseen_cancels_end(stack: ExitStack) -> None:
     patching.replace(
