@@ -190,6 +190,27 @@ def test_an_unfinished_workflow_is_not_deleted(visit, quorate_cluster, client, i
     assert client.task(order)["status"] == "blocked"
 
 
+def test_an_overtaken_task_and_a_start_without_the_checkpoint_need_a_choice(
+    visit, quorate_cluster, client
+):
+    old = client.submit("move", key="customer").id
+    (lease,) = client.lease(client.register(types=["move"])["worker_id"])
+    client.progress(old, lease["lease_token"], {"checkpoint": 5})
+    client.fail(old, lease["lease_token"], "no answer", retry=False)
+    client.submit("move", key="customer")
+    tab = visit(quorate_cluster.url).open(f"tasks/{old}")
+
+    press(tab, "Resume")
+    expect(tab.get_by_role("dialog")).to_contain_text("A plain resume is not possible")
+    tab.get_by_role("button", name="Run it anyway…").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("may write old data over new")
+    tab.get_by_role("button", name="Run it from the start…").click()
+    expect(tab.get_by_role("dialog")).to_contain_text("Its checkpoint is discarded")
+    confirm(tab)
+
+    assert client.task(old)["checkpoint"] is None
+
+
 def test_a_preview_says_only_what_applies(visit, quorate_cluster, client):
     client.submit("mail")
     mail = run_next(client, "mail", error="no answer")

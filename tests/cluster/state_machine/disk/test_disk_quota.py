@@ -248,7 +248,8 @@ def test_logs_and_exceptions_are_kept_only_while_half_is_free(driver, data, stor
     assert driver.disk.bytes_used == stored * KB
 
 
-def test_a_retry_frees_what_the_failed_run_has_stored(driver):
+@pytest.mark.parametrize(("from_start", "kept"), [(False, 2 * KB), (True, KB)])
+def test_a_retry_frees_what_the_failed_run_has_stored_but_its_checkpoint(driver, from_start, kept):
     driver.put_large("a", 1)
     token, body = driver.start("a").token, bytes(KB)
     driver.do(Report("a", token, body))
@@ -256,9 +257,9 @@ def test_a_retry_frees_what_the_failed_run_has_stored(driver):
     driver.do(Fail("a", token, "broken", False, exception=body))
     assert driver.disk.bytes_ended == 5 * KB
 
-    driver.do(Retry("a"))
+    driver.do(Retry("a", from_start=from_start))
 
-    assert (driver.disk.bytes_used, driver.disk.bytes_ended) == (KB, 0)
+    assert (driver.disk.bytes_used, driver.disk.bytes_ended) == (kept, 0)
 
 
 def test_a_result_that_dependants_share_counts_once_and_goes_with_them(driver):
