@@ -24,6 +24,7 @@ ALLOWED = {
     "bugs cannot be planted in compiled code": "the interpreted parts",
     "compiled code cannot be patched or inspected": "the interpreted parts",
     "eager tasks are newer": "the part python-3.15",
+    "this kernel has no netem": "the part docker on another host; `chaos` delays local links",
     "PyTorch takes gigabytes": "none: install it, and run the test, if you change models.md",
 }
 

@@ -205,7 +205,7 @@ async def test_a_faulty_link_is_felt_and_the_cluster_goes_on(cluster: Cluster, f
     except Unsupported as error:
         if fault != "slow" or "netem" not in str(error):
             raise
-        pytest.skip(str(error))
+        pytest.skip("this kernel has no netem")
 
     rows = [await cluster.submit(leader) for _ in range(5)]
 
