@@ -111,6 +111,18 @@ def test_new_code_follows_the_path_that_code_without_the_patch_took(
     assert list(answers(handle).values()) == [True, None, decides == "new"]
 
 
+def test_a_patch_that_comes_back_keeps_the_new_path_of_an_older_workflow(quorate_cluster):
+    """From the fifth version on, a replay would stop anyway, because it passes a saved step by."""
+    calls = SharedList()
+    handle = begun_earlier(quorate_cluster, after_a_common_step(calls, "new"), replay=4)
+
+    deployed(quorate_cluster, after_a_common_step(calls, "both"))
+    handle.signal("go")
+    quorate_cluster.advance(2)
+
+    assert (handle.status(), calls) == ("completed", ["new bank"])
+
+
 async def test_a_dry_run_finds_the_path_too(quorate_cluster):
     handle = started(quorate_cluster, after_a_signal([], "both"))
     deployed(quorate_cluster, after_a_signal([], "old"))

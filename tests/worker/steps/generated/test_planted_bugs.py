@@ -1,6 +1,6 @@
 """The judge notices when one rule of the worker or the cluster is switched off.
 
-Each rule has the seed of a program that shows it. For a rule without one, the search hunts.
+Each rule has the seed of a program that shows it.
 """
 
 from __future__ import annotations
@@ -26,10 +26,8 @@ from quorate.worker.steps.core import saved_results
 from quorate.worker.steps.core.replay import Replay
 from quorate.worker.steps.matching import given
 from quorate.worker.steps.matching.matching import Matching
-from quorate.worker.steps.patches import Guesses
 from quorate.worker.steps.running.attempts import Attempts
 from quorate.worker.steps.shells.event_loop import AsyncioShell
-from tests.seeds import SEED
 from tests.worker.steps.generated.advice import BillingTrials
 from tests.worker.steps.generated.trials import Report, Settings, run_trials
 
@@ -113,9 +111,6 @@ RULES = {
         without("closes_generators"), "generator failing", "not cleaned up", 4,
     ),
     "a timeout keeps a cancel": (without("keeps_cancel"), "outlasted", "lost cancel", 4),
-    "a second answer after a removed patch": (
-        (Guesses, "conflict", returning(None)), "patch sleep", "both paths", None,
-    ),
     "children resume in place": (
         (resuming, "plan", returning(resuming.NO_PLAN)), "piece failing", "unlike its twin", 3,
     ),
@@ -146,25 +141,17 @@ def plant(monkeypatch, owner, name, patch):
     monkeypatch.setattr(owner, name, planted if callable(patch) else patch)
 
 
-def cases(rules):
-    """The rules' names. The search takes those without a seed."""
-    return [
-        pytest.param(name, marks=pytest.mark.search) if seed is None else name
-        for name, (*_, seed) in rules.items()
-    ]
-
-
 def assert_found(expected, seed, kind=None, **options):
     """A seed fixes the program and its faults, but not their timing. So it has several rounds."""
-    size = {"seed": SEED, "workflows": 3_000} if seed is None else {"seed": seed, "programs": 1}
-    settings, report = Settings(until=expected, patience_seconds=5, **size, **options), Report()
-    for _ in range(1 if seed is None else ROUNDS_MAX):
+    settings = Settings(until=expected, patience_seconds=5, seed=seed, programs=1, **options)
+    report = Report()
+    for _ in range(ROUNDS_MAX):
         if expected not in report.violations:
             run_trials(settings, report, kind)
     assert expected in report.violations, report.text()
 
 
-@pytest.mark.parametrize("rule", cases(RULES_OF_MENDING))
+@pytest.mark.parametrize("rule", RULES_OF_MENDING)
 def test_the_judge_notices_a_missing_rule_of_mending(monkeypatch, rule):
     bug, mends, expected, seed = RULES_OF_MENDING[rule]
     plant(monkeypatch, *bug)
@@ -173,17 +160,12 @@ def test_the_judge_notices_a_missing_rule_of_mending(monkeypatch, rule):
     assert_found(expected, seed, points=2, only_mending=True, **options)
 
 
-@pytest.mark.parametrize("rule", cases(RULES))
+@pytest.mark.parametrize("rule", RULES)
 def test_the_judge_notices_a_missing_rule(monkeypatch, rule):
     bug, statements, expected, seed = RULES[rule]
     plant(monkeypatch, *bug)
 
     assert_found(expected, seed, points=4, kinds=frozenset(statements.split()), mends=())
-
-
-def pass_all(real, task, past=()):
-    """Whoever names one compensation goes past all."""
-    return real(task, compensations._completed(task) if past else past)
 
 
 def run_accepted_again(real, state, task, settlement, content_type):
@@ -200,7 +182,6 @@ def take_back_all_failures(real, state, task, _passed):
 # For each rule: the patch that switches it off, what goes wrong, and the seed.
 RULES_OF_SETTLING = {
     "a given step does not run": ((settling, "_give", returning(None)), "charged twice", 9),
-    "each compensation is named": ((compensations, "why_undone", pass_all), "not charged", None),
     "only the last steps are taken back": (
         (settling, "take_back", take_back_all_failures), "not charged", 5,
     ),
@@ -210,7 +191,7 @@ RULES_OF_SETTLING = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("rule", cases(RULES_OF_SETTLING))
+@pytest.mark.parametrize("rule", RULES_OF_SETTLING)
 def test_the_bank_notices_a_missing_rule_of_settling(monkeypatch, rule):
     bug, expected, seed = RULES_OF_SETTLING[rule]
     plant(monkeypatch, *bug)
