@@ -22,6 +22,7 @@ from quorate.gateway.server.submit_defaults import SubmitDefaults
 from quorate.protocol import types
 from quorate.protocol.validation.task_options import OPTIONS
 from quorate.protocol.wire.frames import CallFrame
+from quorate.protocol.wire.ids import new_id
 from quorate.protocol.wire.retry_safety import RetrySafety
 from quorate.protocol.wire.send_buffer import SendBuffer
 from tests.cluster.conftest import cluster  # noqa: F401 - A fixture.
@@ -108,3 +109,13 @@ async def test_a_stored_interval_keeps_its_times_until_they_are_changed(http, re
 
     assert kept["next"][0].endswith("T00:00:00.000Z")
     assert new["next"][0].endswith("T15:00:00.000Z")
+
+
+@pytest.mark.parametrize("is_by_id", [True, False])
+async def test_a_resume_from_the_start_stays_out_of_the_log(http, is_by_id):
+    path, body = (f"/tasks/{new_id()}/resume", {}) if is_by_id else ("/tasks/resume", {"all": True})
+
+    async with http.post(path, json=body | {"from_start": True}) as response:
+        problem = await response.json()
+
+    assert problem["detail"].startswith("from_start cannot be used yet")

@@ -30,6 +30,7 @@ const CALLS: Record<string, (typeOrQueue: string, id: string) => Promise<unknown
 			past: ["flag"],
 			accept: ["charge"],
 		}),
+	again: (type, id) => client.handle(type, id).resume({ overtaken: true, from_start: true }),
 	retry: (type, id) => client.handle(type, id).retry(),
 };
 

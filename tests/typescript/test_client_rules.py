@@ -40,6 +40,9 @@ CALLS = {
     "settle": lambda client, _, task_id: client.handle(task_id).resume(
         from_step="charge", results={"charge": {"id": "ch_1"}}, past=["flag"], accept=["charge"]
     ),
+    "again": lambda client, _, task_id: client.handle(task_id).resume(
+        overtaken=True, from_start=True
+    )["status"],
     "retry": lambda client, _, task_id: client.handle(task_id).retry()["status"],
 }
 
@@ -143,6 +146,14 @@ def test_a_resume_sends_the_steps_that_it_settles(connect, client, proxy):
     results, past, accept = [request.parameters[name] for name in ("results", "past", "accept")]
     assert (decrypt(results), past, accept) == ({"charge": {"id": "ch_1"}}, ["flag"], ["charge"])
     assert list(results["charge"]) == ["$encrypted"]  # These clients have a key.
+
+
+@in_both
+def test_a_resume_sends_its_permissions_to_repeat_work(connect, client, proxy):
+    connect()("again", "parked", cancelled(client))
+
+    (request,) = proxy.requests("resume")
+    assert (request.parameters["overtaken"], request.parameters["from_start"]) == (True, True)
 
 
 @over_each_transport
