@@ -153,6 +153,8 @@ FILTERS = st.builds(
     needs_limit=st.none(),
     arguments=st.just(()),
     skips_children=st.just(False),
+    has_pause=st.just(False),
+    takes_paused=st.just(False),
 )
 ACTIONS = st.builds(
     ActOnTasks,
