@@ -12,6 +12,7 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 
 from quorate.base.values.constants import PAYLOAD_BYTES_MAX, SLOTS_MAX
 from quorate.base.values.payloads import digest_of
+from quorate.base.values.rule_versions import PAUSED_STEPS_FROM
 from quorate.base.values.step_values import STEPS_MAX
 from quorate.cluster.results import Committed
 from quorate.cluster.state_machine.records.durations import BOUNDS_MS
@@ -167,6 +168,13 @@ OF_BATCH = Field(
     "1, it fails instead.",
     default=False,
 )
+MISTAKE = Field(
+    "mistake",
+    field_types.boolean,
+    "With `retry: false`, for a lease with `pauses`: the worker has found a bug, and the handler "
+    "has not given up. The child then pauses instead of failing.",
+    default=False,
+)
 
 
 def _both_false(first: Field[bool], second: Field[bool]) -> field_types.Schema:
@@ -178,7 +186,7 @@ def _both_false(first: Field[bool], second: Field[bool]) -> field_types.Schema:
 FAILURE = Shape(
     "Failure",
     *(LEASE_TOKEN, ERROR, RETRY, STARTED, EXCEPTION, RETRY_AFTER, COUNTS, PAUSE, CANCELLED),
-    *(STEP, STEP_CURSOR, CRASHED, OF_BATCH),
+    *(STEP, STEP_CURSOR, CRASHED, OF_BATCH, MISTAKE),
     rule={"not": {"anyOf": [_both_false(COUNTS, RETRY), _both_false(COUNTS, STARTED)]}},
 )
 HAS_STARTED = Field(
@@ -282,6 +290,7 @@ def _failure_of(body: Body) -> _Failure:
         cursor=cursor_of(fields[STEP_CURSOR]) if fields.has(STEP) else None,
         has_crashed=fields[CRASHED],
         is_of_batch=fields[OF_BATCH],
+        is_mistake=fields[MISTAKE] and not fields[RETRY],
     )
 
 
@@ -344,6 +353,8 @@ async def complete_batch(call: Call, command: CompleteBatch) -> Reply[types.Comp
 async def fail(call: Call, task_id: str, failure: _Failure) -> Reply[types.Settled]:
     """Report that an attempt failed, or that the task should run again later."""
     command = failure(task_id)
+    if command.is_mistake:
+        await call.service.check_rules(PAUSED_STEPS_FROM, MISTAKE.name)
     return settled_reply(await call.service.propose(command))
 
 

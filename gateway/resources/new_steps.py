@@ -155,6 +155,13 @@ MAY_PAUSE = Field(
     "workflow states `max_attempts`. `false`: it fails all the same.",
     default=True,
 )
+MISTAKE = Field(
+    "mistake",
+    field_types.boolean,
+    "With `attempt` and `error`: the worker has found a bug, such as a result that cannot be "
+    "saved. A function that may pause does so at once.",
+    default=False,
+)
 _OUTCOMES = tuple(field.name for field in (RESULT, ERROR, SLEEP, UNTIL, TASK, CANCELS))
 _STEP = Shape(
     "NewStep",
@@ -166,6 +173,7 @@ _STEP = Shape(
     ),
     TASK_ID,
     MAY_PAUSE,
+    MISTAKE,
     UPLOAD,
     what="a step",
     rule={
@@ -284,6 +292,8 @@ def _adding_of(body: Body) -> AddStepsFactory:
         new_step = partial(NewStep, step[NAME], inputs=step[INPUTS], compensates=step[COMPENSATES])
         if not step[MAY_PAUSE] and fields[REPLAY] >= SIXTH_REPLAY:  # Earlier steps never pause.
             new_step = partial(new_step, may_pause=False)
+        if step[MISTAKE] and fields[REPLAY] >= SIXTH_REPLAY:
+            new_step = partial(new_step, is_mistake=True)
         if step.has(TASK):
             steps.append(new_step(task=len(children)))
             children.append((place, step[TASK]))

@@ -36,7 +36,7 @@ from quorate.django.json_values import as_json, normalized_arguments
 from quorate.django.open_transactions import check_committed
 from quorate.django.threads import DatabaseThread
 from quorate.runtime import once
-from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.context import Context, GiveUp, NotStarted, is_mistake
 from quorate.worker.kept_values import kept
 from quorate.worker.retry import Retry
 from quorate.worker.steps import adapters
@@ -48,6 +48,8 @@ _forbidden_clients: set[BlockingClient] = set()
 
 class ResultNotJson(GiveUp):
     """A task's result cannot be stored. Django sees the cause's type, as with its own backends."""
+
+    _is_mistake = True
 
     def __init__(self, cause: Exception) -> None:
         super().__init__(f"the result is not JSON: {cause}")
@@ -214,9 +216,12 @@ class DjangoTaskRun:
             self._finish(TaskResultStatus.FAILED, errors=[*self._result.errors, failure])
 
     def _is_final(self, error: BaseException | None) -> bool:
-        """Whether no attempt follows this failure."""
+        """Whether no attempt follows this failure. A child that pauses gets more after a resume."""
+        pauses = self._context._pauses
         if error is not None and (isinstance(error, GiveUp) or is_saved(error)):
-            return True
+            return not (pauses and is_mistake(error))
+        if pauses:
+            return False
         # A step's exception ends the run only while that step has attempts left.
         return self._context.is_last_attempt and adapters.failure(self._context) is None
 

@@ -24,7 +24,7 @@ from quorate.django import reuse, sessions
 from quorate.django.leftovers import close_broken, close_cursors
 from quorate.django.open_transactions import check_committed, mistake_of_step
 from quorate.django.tenants import forget_tenant_of_connection
-from quorate.worker.context import Context, GiveUp
+from quorate.worker.context import Context, found_mistake
 
 
 def check_asgiref() -> None:
@@ -75,7 +75,7 @@ class DatabaseThread:
         """Wrap a step's function. *is_moved* is false if the step runs where its caller waits."""
         if not is_moved:
             if mistake := mistake_of_step():  # It was made before the transaction began.
-                raise GiveUp(f"the step {mistake}")
+                raise found_mistake(f"the step {mistake}")
             try:
                 yield
                 check_committed()

@@ -10,7 +10,7 @@ from operator import is_
 from typing import Any, Self
 
 from quorate.worker.batch_item import BatchItem
-from quorate.worker.context import GiveUp
+from quorate.worker.context import found_mistake
 
 
 def moved_positions(before: Sequence[Any], after: Sequence[Any]) -> set[int]:
@@ -44,7 +44,7 @@ class PairedItems(tuple[BatchItem, ...]):  # noqa: SLOT001 - A tuple's subclass 
 
     def _check_order(self) -> None:
         if moved_positions(self._given, self._values):
-            raise GiveUp(
+            raise found_mistake(
                 "the handler has reordered its list, so context.items no longer matches it. Pair"
                 " them first, and sort the pairs: sorted(zip(context.items, values), key=…)"
             )

@@ -33,7 +33,7 @@ from quorate.worker.session.actions import Object
 
 # The fields of a lease that make up one row of `Rows`.
 _ITEM_FIELDS = ("id", "attempt", "lease_token", "tenant", "key", "parent", "meta")
-_ROW_FIELDS = ("data", "argument", "max_attempts", *_ITEM_FIELDS)
+_ROW_FIELDS = ("data", "argument", "max_attempts", "pauses", *_ITEM_FIELDS)
 
 
 class BatchRun:

@@ -35,11 +35,12 @@ from quorate.conversion.scrubbing import run_secrets
 from quorate.protocol.wire.timestamps import Duration, in_seconds
 from quorate.worker.batch_item import BatchItem
 from quorate.worker.batch_order import PairedItems, moved_positions
-from quorate.worker.context import Context, GiveUp
+from quorate.worker.context import Context, found_mistake
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_encrypted, kept_result, marked
 from quorate.worker.outcomes import UnreportableError, failure
+from quorate.worker.runs.failed_runs import PAUSED, ends_in_pause
 from quorate.worker.signatures import default_name, takes_context
 from quorate.worker.tasks import check_options
 
@@ -49,6 +50,7 @@ Called = TypeVar("Called")
 
 # The outcome of an item in plain values, which can leave a handler's process: the fields of
 # `Completed` as a list, or those of `Failed` as a dict.
+_Limit = tuple[int, bool | None]  # An item's `max_attempts`, and whether it then pauses.
 PlainOutcome = list[Any] | dict[str, Any]
 
 _ROWS = "*rows"  # The only argument of a batch. No parameter can have this name.
@@ -59,7 +61,7 @@ log = logging.getLogger(__name__)
 
 
 class Rows(list[Any]):
-    """The data of a batch. A row has the data, `argument`, `max_attempts` and a `BatchItem`."""
+    """The data of a batch. A row has the data, `argument`, a `_Limit` and a `BatchItem`."""
 
 
 class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
@@ -121,16 +123,16 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             return self._call_with(context, [self.read(arguments)[name]], self._single_result)
         row_failures: list[PlainOutcome | None] = []  # None for each valid row.
         values, items, attempt_limits = [], [], []
-        for data, argument, attempts_max, *fields in arguments[_ROWS]:
-            item = BatchItem(*fields)
+        for data, argument, attempts_max, pauses, *fields in arguments[_ROWS]:
+            item, limit = BatchItem(*fields), (attempts_max, pauses)
             try:
                 values.append(self.read(self.bind(data, argument))[name])
             except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-                row_failures.append(self._failed(item, attempts_max, error))
+                row_failures.append(self._failed(item, limit, error))
             else:
                 row_failures.append(None)
                 items.append(item)
-                attempt_limits.append(attempts_max)
+                attempt_limits.append(limit)
         context.items, context._source = PairedItems(items, values), _NO_STEPS
         context.on_emit = context.on_progress = context.on_checkpoint = _refuse
 
@@ -170,14 +172,14 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             return [None] * count
         rule = f"{self.name} must return a list with one result or exception for each item"
         if not isinstance(returned, list | tuple):
-            raise GiveUp(f"{rule}, not {type(returned).__name__}")
+            raise found_mistake(f"{rule}, not {type(returned).__name__}")
         if len(returned) != count:
-            raise GiveUp(f"{rule}: it got {count}, and returned {len(returned)}")
+            raise found_mistake(f"{rule}: it got {count}, and returned {len(returned)}")
         moved = moved_positions(given, left)
         if len({id(returned[position]) for position in moved}) <= 1:  # No order could matter.
             return returned
         # This is returned, because raising it would also fail the items that were not moved.
-        mistake = GiveUp(
+        mistake = found_mistake(
             f"{self.name} has reordered its list, so this item's result may be that of another."
             " The item was processed. Keep the list in its order, and return the results in that"
             " order"
@@ -191,9 +193,9 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             return self._encrypted(results[0])
         return marked(self.returns.result_form(results[0]), self.returns.unset_text(results[0]))
 
-    def _outcome(self, item: BatchItem, attempts_max: int, result: Any) -> PlainOutcome:
+    def _outcome(self, item: BatchItem, limit: _Limit, result: Any) -> PlainOutcome:
         if isinstance(result, BaseException):
-            return self._failed(item, attempts_max, result)
+            return self._failed(item, limit, result)
         try:
             form = self.returns.encrypted(result) if self.returns.is_encrypted else result
             form, size = kept_result(form, self.returns, LARGE_BYTES_MAX)
@@ -203,12 +205,12 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
                 self.result_type.read(form)
             unset = self.returns.unset_text(result)
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-            return self._failed(item, attempts_max, UnreportableError(error))
+            return self._failed(item, limit, UnreportableError(error))
         return [form, size] if unset is None else [form, size, unset]
 
-    def _failed(self, item: BatchItem, attempts_max: int, error: BaseException) -> PlainOutcome:
+    def _failed(self, item: BatchItem, limit: _Limit, error: BaseException) -> PlainOutcome:
         """Log the failure of one item, and return its outcome."""
-        failed = failure(error)
+        failed, (attempts_max, pauses) = failure(error), limit
         task = f"task {item.task_id} of type {self.name}"
         if not failed.started:
             log.warning("%s could not be started: %s", task, failed.error)
@@ -216,6 +218,8 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             is_final = not failed.retry or item.attempt >= attempts_max
             attempt = item.attempt if is_final else f"{item.attempt} of {attempts_max}"
             what = f"{task} failed in attempt {attempt}"
+            if pauses and ends_in_pause(failed, is_last_attempt=item.attempt >= attempts_max):
+                what += PAUSED.format(item.task_id)
             log_failure(log, what, failed.error, None, is_final=is_final)
         return asdict(failed)
 
@@ -239,7 +243,9 @@ def _without_exceptions(hint: Any) -> Any:
 
 
 def _refuse(_value: object) -> NoReturn:
-    raise GiveUp("a batch handler runs many tasks: it has no steps, progress, checkpoint or output")
+    raise found_mistake(
+        "a batch handler runs many tasks: it has no steps, progress, checkpoint or output"
+    )
 
 
 class _NoSteps:

@@ -10,7 +10,7 @@ import json
 from datetime import UTC, datetime
 from typing import Any
 
-from quorate.worker.context import Context, GiveUp
+from quorate.worker.context import Context, found_mistake
 from quorate.worker.tasks import task
 
 SLEEP_SECONDS_MAX = 86_400
@@ -44,7 +44,7 @@ async def sleep(_context: Context, seconds: Any) -> dict[str, Any]:
     """Sleep for the given number of seconds, up to a day."""
     _check_number("sleep", seconds)
     if not 0 <= seconds <= SLEEP_SECONDS_MAX:
-        raise GiveUp(f"sleep takes 0 to {SLEEP_SECONDS_MAX} seconds, not {seconds:g}")
+        raise found_mistake(f"sleep takes 0 to {SLEEP_SECONDS_MAX} seconds, not {seconds:g}")
     await asyncio.sleep(seconds)
     return {"slept_seconds": seconds}
 
@@ -62,7 +62,7 @@ async def noop(_context: Context, _data: Any) -> None:
 
 def _check_number(name: str, value: Any) -> None:
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise GiveUp(f"{name} takes a number, not {type(value).__name__}")
+        raise found_mistake(f"{name} takes a number, not {type(value).__name__}")
 
 
 def _now() -> str:

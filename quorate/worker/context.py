@@ -54,6 +54,20 @@ _test_context: ContextVar[Context | None] = ContextVar("quorate.of_test", defaul
 class GiveUp(Exception):
     """Raise this in a handler to fail the task without further attempts."""
 
+    _is_mistake = False
+
+
+def found_mistake(message: str) -> GiveUp:
+    """The error for a bug that the worker finds. The code has not given up, so a step pauses."""
+    error = GiveUp(message)
+    error._is_mistake = True
+    return error
+
+
+def is_mistake(error: BaseException | None) -> bool:
+    """Whether the worker has raised this `GiveUp`, and not the user's code."""
+    return isinstance(error, GiveUp) and error._is_mistake
+
 
 class NotStarted(GiveUp):
     """The handler was not started, because the task does not match this version of the program."""
@@ -156,6 +170,7 @@ class Context:
     _is_origin: bool = field(default=True, repr=False, compare=False)
     _origin_tenant: str | None = field(default=None, repr=False, compare=False)
     _first_attempt: Mapping[str, Any] | None = field(default=None, repr=False, compare=False)
+    _pauses: bool = field(default=False, repr=False, compare=False)  # In place of failing.
     _created_at: str | None = field(default=None, repr=False, compare=False)
     _timeout_seconds: float | None = field(default=None, repr=False, compare=False)
     _source: WorkflowSource | None = field(default=None, repr=False, compare=False)

@@ -56,7 +56,7 @@ from quorate.conversion.results import ANYTHING, ResultType, of_function
 from quorate.conversion.scrubbing import remember
 from quorate.conversion.sorted_sets import with_sorted_sets
 from quorate.runtime.mistakes import suggestion
-from quorate.worker.context import Context, GiveUp, NotStarted, as_current
+from quorate.worker.context import Context, NotStarted, as_current, found_mistake
 from quorate.worker.inbox import Inbox
 from quorate.worker.kept_values import marked
 from quorate.worker.many_items import ManyItems
@@ -538,7 +538,9 @@ class Handler(ManyItems[R], Generic[P, R]):
         try:
             return marked(self.returns.encrypted(result), self.returns.unset_text(result))
         except Exception as error:  # noqa: BLE001 - The user's class may raise any error.
-            raise GiveUp(f"the result cannot be reported: {str(error) or repr(error)}") from None
+            raise found_mistake(
+                f"the result cannot be reported: {str(error) or repr(error)}"
+            ) from None
 
     async def _encrypted_later(self, work: Coroutine[Any, Any, Any]) -> Any:
         return self._encrypted(await work)

@@ -13,7 +13,7 @@ from typing import Any, Literal
 
 from quorate.base.system.signals import STATUS_CONTROL_C_EXIT
 from quorate.base.values.frozen_texts import REJECTED, ChosenRetry
-from quorate.worker.context import GiveUp, NotStarted
+from quorate.worker.context import GiveUp, NotStarted, is_mistake
 from quorate.worker.exceptions import (
     Description,
     RaisedInProcess,
@@ -69,6 +69,7 @@ class Failed:
     choice: dict[str, Any] | None = None
     is_returned: bool = False  # Whether to give the task back, as if it had never been leased.
     cause: dict[str, Any] | None = None  # The fields for `fail` that blame a workflow's functions.
+    is_mistake: bool = False  # Without `retry`: the worker has found a bug, so a child pauses.
 
     @property
     def is_snooze(self) -> bool:
@@ -137,6 +138,8 @@ class GivenBack(NotStarted):
 class UnreportableError(GiveUp):
     """The handler's result cannot be sent. Another attempt would not help."""
 
+    _is_mistake = True
+
     def __init__(self, reason: Exception | str) -> None:
         super().__init__(f"the result cannot be reported: {str(reason) or repr(reason)}")
 
@@ -159,7 +162,7 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
     if isinstance(error, NotStarted):
         return Failed(_truncated(text), started=False)
     if isinstance(error, UnreportableError):
-        return Failed(_truncated(text), retry=False)
+        return Failed(_truncated(text), retry=False, is_mistake=True)
     # If the handler's process died, the worker itself raised *error*. Its traceback would say
     # nothing about the cause, so it is left out.
     is_forwarded = isinstance(error.__cause__, RaisedInProcess)
@@ -174,6 +177,7 @@ def failure(error: BaseException, *, advises: bool = False) -> Failed:
         retry=not is_final,
         interrupted=is_interruption(error),
         exception=None if is_crash else describe(error),
+        is_mistake=is_mistake(error),
     )
 
 
@@ -201,7 +205,7 @@ def without_pause(outcome: Outcome | None, code: object) -> Failed | None:
 
 def unsuspended(detail: str) -> Failed:
     """What to report if the cluster has refused to suspend or restart a task."""
-    return Failed(REJECTED.message(detail), retry=False)
+    return Failed(REJECTED.message(detail), retry=False, is_mistake=True)
 
 
 def is_interruption(error: BaseException, *, is_certain: bool = False) -> bool:

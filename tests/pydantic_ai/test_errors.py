@@ -8,6 +8,7 @@ from pydantic_ai.capabilities import ModelFallback
 from pydantic_ai.exceptions import ModelConnectionError, ModelRateLimitError
 
 from quorate import Context, StepFailed, TaskFailed, task
+from quorate.pydantic_ai import task_tool
 from tests.pydantic_ai.scripted import Script, echo, in_turn
 from tests.waiting import until
 
@@ -142,3 +143,20 @@ def test_a_result_that_cannot_be_saved_is_not_tried_again(start):
     with pytest.raises(TaskFailed, match="the result cannot be saved"):
         start(Script([("odd", {})], echo).agent(tool)).result(timeout=30)
     assert calls == [1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_child", [False, True], ids=["function", "child"])
+def test_a_tool_with_default_options_never_pauses(start, quorate_cluster, is_child):
+    attempts = []
+
+    def broken() -> None:
+        attempts.append(Context.current().attempt)
+        raise OSError("no disk")
+
+    child = task("broken")(broken)
+    tool = task_tool(child) if is_child else Tool(broken)
+    handle = start(Script([("broken", {})], echo).agent(tool), "hello", child)
+    quorate_cluster.run_until_idle(raise_failures=False)
+
+    assert (attempts, handle.status()) == ([1, 2, 3, 4], "failed")

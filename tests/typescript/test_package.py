@@ -17,7 +17,7 @@ import httpx
 import pytest
 
 from examples.typescript import rendering
-from quorate import TaskFailed, decrypt
+from quorate import BlockingClient, Submission, TaskFailed, decrypt, task
 from quorate.testing import MemoryCluster
 from tests.tokens import write_tokens
 from tests.typescript import handlers, node_handlers
@@ -523,6 +523,22 @@ def test_a_worker_takes_a_large_value_that_was_sent_as_json(client, urls):
     task_id = httpx.post(f"{urls[0]}/tasks", json=task | {"queue": "node"}, timeout=60).json()["id"]
 
     assert client.handle(task_id).result(timeout=60) == content[::-1]
+
+
+def test_a_child_with_a_wrong_result_pauses_and_one_that_gives_up_fails(project):
+    @task("order")
+    async def order(context, how: str):
+        await context.step("ship", Submission("node.fail", {"how": how}, queue="node"))
+
+    with MemoryCluster() as cluster, BlockingClient() as client:
+        cluster.serve(order)
+        with Runtime(project, "node", [cluster.url]).running("node_worker", slots=2):
+            node_handlers.count.submit(0).result(timeout=30)  # The worker has registered.
+            client.call("set_type_options", {"options": {"node.fail": {}}})  # It states attempts.
+            with pytest.raises(RuntimeError, match="the result cannot be reported"):
+                order.submit("wrong result").result()
+            with pytest.raises(TaskFailed, match="no use"):
+                order.submit("give up").result()
 
 
 @with_worker

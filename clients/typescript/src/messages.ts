@@ -33,6 +33,8 @@ export interface Lease {
 	meta: Record<string, string>;
 	cancel_requested: boolean;
 	at_most_once?: boolean;
+	/** Only for a child that pauses where it would fail, unless its handler gives up. */
+	pauses?: boolean;
 }
 
 /** A value in clear, and the places that the session must encrypt. */
@@ -81,3 +83,6 @@ export type FromSession =
 	| { kind: "refused"; status: number; problem: Problem }
 	| { kind: "accounted" }
 	| { kind: "left" };
+
+/** Marks a final failure that the worker has found by itself. Older nodes refuse the field. */
+export const mistakeFor = (lease: Lease): Members => (lease.pauses ? { mistake: true } : {});

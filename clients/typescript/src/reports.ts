@@ -3,7 +3,7 @@
 import type { Keys } from "./encryption.js";
 import { RequestRefused } from "./errors.js";
 import type { Caller } from "./failover.js";
-import type { Lease, Outcome, Reported } from "./messages.js";
+import { type Lease, mistakeFor, type Outcome, type Reported } from "./messages.js";
 import { isMembers, type Members, type Plain, pack } from "./msgpack.js";
 import type { Operation } from "./requests.js";
 import { messageOf } from "./thrown.js";
@@ -130,7 +130,7 @@ export class Reports {
 			await send();
 		} catch (error) {
 			const reason = `the ${what} cannot be reported: ${messageOf(error)}`;
-			this.#failure ??= { error: reason, retry: mayPass(error) };
+			this.#failure ??= { error: reason, retry: mayPass(error), ...mistakeFor(this.lease) };
 			this.listener.stop(reason);
 		}
 	}

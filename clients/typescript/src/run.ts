@@ -11,7 +11,7 @@ import {
 } from "./declarations.js";
 import { GiveUp, InvalidValue } from "./errors.js";
 import type { Handle } from "./handle.js";
-import type { Lease, Outcome, Reported, ToSession } from "./messages.js";
+import { type Lease, mistakeFor, type Outcome, type Reported, type ToSession } from "./messages.js";
 import { pack } from "./msgpack.js";
 import type { OwnSecrets } from "./own-secrets.js";
 import { messageOf, nameOf, stackOf } from "./thrown.js";
@@ -72,7 +72,7 @@ export class Run {
 	async outcome(
 		handler: AnyHandler,
 		client: Client,
-		onError: (error: unknown, isFinal: boolean) => void,
+		onError: (error: unknown, isFinal: boolean, isMistake?: boolean) => void,
 	): Promise<Outcome> {
 		let data: unknown;
 		try {
@@ -97,9 +97,11 @@ export class Run {
 		try {
 			return { result: this.#reported("result", result) };
 		} catch (error) {
-			onError(error, true);
+			onError(error, true, true);
 			const reason = `the result cannot be reported: ${messageOf(error)}`;
-			return { failure: { error: this.#storable(reason), retry: false } };
+			return {
+				failure: { error: this.#storable(reason), retry: false, ...mistakeFor(this.lease) },
+			};
 		}
 	}
 

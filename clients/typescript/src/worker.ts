@@ -7,7 +7,7 @@ import { Worker as Thread } from "node:worker_threads";
 import { Client } from "./client.js";
 import { type AnyTasks, type Sendable, type TasksOf, TaskType } from "./declarations.js";
 import { Keys } from "./encryption.js";
-import { QuorateError, RequestRefused } from "./errors.js";
+import { GiveUp, QuorateError, RequestRefused } from "./errors.js";
 import { knownCluster } from "./known-cluster.js";
 import { claim, type FromSession, type Start, type ToRun, type ToSession } from "./messages.js";
 import type { Members } from "./msgpack.js";
@@ -259,8 +259,8 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 			begun();
 			return given(data, context);
 		};
-		const outcome = await run.outcome(handler, this.#client, (error, isFinal) =>
-			this.#logFailure(run, error, isFinal),
+		const outcome = await run.outcome(handler, this.#client, (error, isFinal, isMistake) =>
+			this.#logFailure(run, error, isFinal, isMistake),
 		);
 		begun();
 		this.#runs.delete(lease.lease_token);
@@ -270,8 +270,10 @@ export class Worker<T extends TasksOf<T> = AnyTasks> {
 		this.#tell({ kind: "outcome", lease: lease.lease_token, outcome });
 	}
 
-	#logFailure({ lease, hasSecrets }: Run, error: unknown, isFinal: boolean): void {
-		const outlook = isFinal ? "" : ", and has attempts left";
+	#logFailure({ lease, hasSecrets }: Run, error: unknown, isFinal: boolean, isMistake?: boolean) {
+		const pauses = lease.pauses && (isMistake || !(error instanceof GiveUp));
+		const ending = pauses ? `, and pauses until \`quorate resume ${lease.id}\`` : "";
+		const outlook = isFinal ? ending : ", and has attempts left";
 		const message = `task ${lease.id} of type '${lease.type}' failed${outlook}`;
 		if (isFinal || this.#hasOwnLog) {
 			this.#log(message, hasSecrets ? masked(error) : withoutOwn(error, this.#own));

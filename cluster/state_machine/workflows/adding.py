@@ -430,7 +430,8 @@ def _fail_attempt(state: State, task: Task, step: Step, new: NewStep, attempt: N
         steps.add_open(state, task, step)
     options = pausing.options_of(state, task, attempt, may_pause=new.may_pause)
     attempts = options.after(attempt.number, state.now.wall_ms, counts=attempt.counts)
-    if attempts.pauses and attempts.has_counted and attempts.failed >= attempts.max_attempts:
+    is_last = attempts.has_counted and attempts.failed >= attempts.max_attempts
+    if attempts.pauses and (is_last or new.is_mistake):
         pausing.pause_function(state, task, step, attempts, _failure_of(state, new))
         return
     wait_ms = step_attempts.delay_ms(task, attempts, attempt.retry_after_ms)

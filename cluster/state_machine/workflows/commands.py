@@ -46,6 +46,7 @@ class NewStep(NamedTuple):
     is_uncertain: bool = False  # With `error`, since version 6.
     uploaded_by: str | None = None  # Since version 6. As in `Complete`, `result` is then a ticket.
     may_pause: bool = True  # Since version 13. If false, it fails after its task's attempts.
+    is_mistake: bool = False  # Since version 13. As in `Fail`, for a failed `attempt`.
 
     @classmethod
     def of_plain(cls, values: tuple[Any, ...]) -> NewStep:

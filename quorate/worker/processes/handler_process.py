@@ -182,7 +182,7 @@ class _Reporter:
         else:
             kind = "failed" if outcome.started else "not_started"
             details = (outcome.retry, outcome.interrupted, outcome.exception, outcome.choice)
-            self.send(kind, outcome.error, *details)
+            self.send(kind, outcome.error, *details, outcome.is_mistake)
 
     def _emit(self, item: Any) -> None:
         step, value = step_and_value(item)

@@ -28,7 +28,7 @@ from quorate.client.defaults import variables_for_child
 from quorate.conversion.scrubbing import OWN
 from quorate.runtime.child_process import PARENT_VARIABLE
 from quorate.tracing.active import carried
-from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.context import Context, GiveUp, NotStarted, found_mistake
 from quorate.worker.exceptions import RaisedInProcess
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import marked
@@ -57,7 +57,7 @@ _STEP_FIELDS = (
 _CONTEXT_FIELDS = (
     "task_id", "type", "queue", "attempt", "max_attempts", "deliveries", "tenant", "key", "parent",
     "lease_token", "traceparent", "tracestate", "baggage", "waited_seconds", "last_checkpoint",
-    "_is_origin", "_origin_tenant", "_first_attempt", "_created_at",
+    "_is_origin", "_origin_tenant", "_first_attempt", "_created_at", "_pauses",
 )  # fmt: skip
 # The new process runs this code, which gives it the worker's `sys.path`. Starting it with
 # `python -m` would put the working directory first in `sys.path`.
@@ -132,7 +132,7 @@ class Processes:
         """
         module = handler.function.__module__
         if module == "__main__":
-            raise GiveUp(
+            raise found_mistake(
                 f"the handler of {handler.name!r} is in the main module, which handler"
                 " processes cannot import: move it to another module"
             )
@@ -439,14 +439,14 @@ def _result(kind: str, values: list[Any], context: Context) -> Any:
     if kind == "cancelled":
         context.cancelled.set()
         raise asyncio.CancelledError
-    error, may_retry, interrupted, exception, choice = values
+    error, may_retry, interrupted, exception, choice, is_mistake = values
     if kind == "not_started":
         raise NotStarted(error)
     cause = None if exception is None else RaisedInProcess(exception)
     if choice is not None:
         raise Retry.of_choice(error, choice) from cause
     if not may_retry:
-        raise GiveUp(error) from cause
+        raise (found_mistake if is_mistake else GiveUp)(error) from cause
     raise ProcessFailedError(error, interrupted=interrupted) from cause
 
 

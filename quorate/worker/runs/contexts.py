@@ -71,6 +71,7 @@ def context_of(
     context.tenant = lease.get("tenant")
     context._origin_tenant = lease.get("origin_tenant")
     context._first_attempt = lease.get("first_attempt")
+    context._pauses = "pauses" in lease
     context._created_at = lease.get("created_at")
     context._timeout_seconds = lease.get("timeout")
     context.key = lease.get("key")

@@ -18,6 +18,7 @@ _THREAD_GOES_ON = (
     "asking it to stop. If its thread goes on, it keeps its slot: then call"
     " context.raise_if_cancelled() in the handler, or use process=True"
 )
+PAUSED = ", and pauses until `quorate resume {}`"
 
 log = logging.getLogger("quorate.worker.executor")  # Users and `quorate/sentry.py` name it.
 
@@ -52,6 +53,11 @@ def log_failed(
         log_failure(log, what, failed.error, raised, is_final=is_final)
 
 
+def ends_in_pause(failed: Failed, *, is_last_attempt: bool) -> bool:
+    """Whether a child that may pause does so after this failure."""
+    return failed.is_mistake or (failed.retry and is_last_attempt)
+
+
 def after_failure_record(job: Callable[[], None]) -> None:
     """Call *job* once the log handlers have had the record of `log_failed`: at once if possible."""
     if may_block(log):
@@ -69,6 +75,9 @@ def _describe(
         is_final = not failed.retry or context.is_last_attempt
         return batch if is_final else f"{batch}, and will be split", is_final
     attempt, cause = f"{task} failed in attempt {context.attempt}", failed.cause or {}
+    is_last = context.is_last_attempt and "step" not in cause
+    if context._pauses and ends_in_pause(failed, is_last_attempt=is_last):
+        return attempt + PAUSED.format(context.task_id), True
     if not failed.retry or "crashed" in cause:  # A crash may have used a step's last attempt.
         return attempt, True
     if "step" in cause:

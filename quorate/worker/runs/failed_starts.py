@@ -34,4 +34,4 @@ def judge_start(lease: Mapping[str, Any], failed: Failed) -> Failed:
         return failed
     # Operators search for these words, which the cluster uses too.
     error = f"{failed.error} (workers have tried {times} times to start the task)"
-    return replace(failed, error=error, started=True, retry=False)
+    return replace(failed, error=error, started=True, retry=False, is_mistake=True)

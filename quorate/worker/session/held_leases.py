@@ -21,6 +21,7 @@ from typing import Any, Final, Protocol
 from quorate.worker.cancellation import StopReason
 from quorate.worker.outcomes import (
     Completed,
+    Failed,
     Outcome,
     Suspended,
     UnreportableError,
@@ -577,16 +578,19 @@ class HeldLeases:
             name, body = "release", _release_of(held)
         else:
             name = "fail"
-            body |= {"error": outcome.error, "retry": outcome.retry}
-            if not outcome.started:
-                body["started"] = False
-            if outcome.exception is not None:
-                body["exception"] = outcome.exception
-            if outcome.choice:
-                body |= outcome.choice
-            if outcome.cause:
-                body |= outcome.cause
+            body |= _failure_fields(outcome, held)
         self._calls.ask(name, body, held.token)
+
+
+def _failure_fields(failed: Failed, held: HeldLease) -> dict[str, object]:
+    fields: dict[str, object] = {"error": failed.error, "retry": failed.retry}
+    if not failed.started:
+        fields["started"] = False
+    if failed.is_mistake and "pauses" in held.lease:  # Older nodes refuse the field.
+        fields["mistake"] = True
+    if failed.exception is not None:
+        fields["exception"] = failed.exception
+    return fields | (failed.choice or {}) | (failed.cause or {})
 
 
 def _release_of(held: HeldLease) -> dict[str, object]:

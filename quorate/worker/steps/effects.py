@@ -7,7 +7,7 @@ before it, and the run that has it first stops at the next step.
 from __future__ import annotations
 
 from quorate.client.current_run import Effect
-from quorate.worker.context import GiveUp
+from quorate.worker.context import GiveUp, found_mistake
 
 _IN_FUNCTION = "do it in a step's function, as in"
 _FORMS = {
@@ -25,7 +25,7 @@ def mistake_of(effect: Effect, *, is_sent: bool) -> GiveUp:
     """The error for a workflow whose own code has *effect*."""
     kind, name = effect
     if kind == "call":
-        return GiveUp(
+        return found_mistake(
             f"the workflow calls the task {name!r} outside a step, so each replay would run it"
             ' again: make it a child, as in context.step("NAME", handler, …). If it has no side'
             " effect, call its plain function, as in handler.function(…), or task.func(…) in Django"
@@ -33,7 +33,7 @@ def mistake_of(effect: Effect, *, is_sent: bool) -> GiveUp:
             * is_sent
         )
     sent = ". This run has sent it" if is_sent else ""
-    return GiveUp(
+    return found_mistake(
         f"the workflow sends the {kind} {name!r} outside a step, so each replay would send it"
         f" again: {_FORMS[kind]}{sent}"
     )

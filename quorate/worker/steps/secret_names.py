@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from quorate.conversion.scrubbing import MASK, WORD_CHARACTERS_MAX
-from quorate.worker.context import GiveUp
+from quorate.worker.context import GiveUp, found_mistake
 from quorate.worker.steps.interpreter import blocks
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def mistake_in(name: str, workflow: Workflow, earlier: Iterable[str]) -> GiveUp 
             if not (is_whole and workflow.replay.rules.refuses_short_secrets):
                 continue
         if not any(secret in text for text in _public_texts(workflow, earlier)):
-            return GiveUp(
+            return found_mistake(
                 f"the name {name.replace(secret, MASK)!r} has an Encrypted value, but the names of"
                 " steps and signals are stored in plaintext: use a plain id, or the item's index"
             )

@@ -39,7 +39,7 @@ from quorate.protocol.validation.task_options import OPTIONS
 from quorate.protocol.wire import timestamps
 from quorate.protocol.wire.step_names import saved_name
 from quorate.runtime.mistakes import suggestion
-from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.context import Context, GiveUp, NotStarted, found_mistake
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_with_size
 from quorate.worker.renames import check_plain_name, check_step_name
@@ -165,7 +165,7 @@ class Workflow:
         def stop() -> NoReturn:
             give = f"give the step that data with {command_to_give(name)}. Or "
             give *= self.replay.rules.keeps_classes
-            mistake = GiveUp(
+            mistake = found_mistake(
                 f"the handler uses the result of step {name!r}, which has completed, but its result"
                 f" cannot be restored: {lost.args[1]}. Let the step return only the data that you"
                 f" need, such as an id, with a true annotation. To go on, {give}deploy code that"
@@ -204,7 +204,9 @@ class Workflow:
         ):
             step = self._child(name, work, args, kwargs)
         elif _enqueues(work):  # Its result could not be saved, after it has had its effect.
-            self.reject(GiveUp(f"step {name!r}: pass the task itself, without `.{work.__name__}`"))
+            self.reject(
+                found_mistake(f"step {name!r}: pass the task itself, without `.{work.__name__}`")
+            )
         elif callable(work):
             step = self._function(name, work, args, kwargs)
         else:
@@ -336,7 +338,7 @@ class Workflow:
         name = self.scoped(name)
         for check in step_checks:
             if self.engine is not None and not self.is_in_step and (mistake := check()):
-                self.reject(GiveUp(f"the step {name!r} {mistake}"))
+                self.reject(found_mistake(f"the step {name!r} {mistake}"))
         return name
 
     def _number(self, name: str, prefix: str = "") -> str:
@@ -362,7 +364,7 @@ class Workflow:
             if not prefix and name in (renamed := self.replay.matching.renamed):
                 new = "gone" if renamed[name] is None else f"now {renamed[name]!r}"
                 advice = f"renamed_steps says that it is {new}: give this step another name"
-                self.reject(GiveUp(f"the handler uses the step name {name!r}, but {advice}"))
+                self.reject(found_mistake(f"the handler uses the step name {name!r}, but {advice}"))
             return numbered
 
     def _check_secrecy(self, name: str) -> None:
@@ -519,11 +521,11 @@ class Workflow:
                 raise TypeError(f"{call} takes steps of this context, not {short_repr(step)}")
             if kind is First and step.has_lost:
                 mistake = f"step {step.name!r} has lost a race, which cancels it: create a new step"
-                self.reject(GiveUp(mistake))
+                self.reject(found_mistake(mistake))
             self.replay.unawaited.pop(step, None)
             members.append(step)
             if len(members) > _MEMBERS_MAX:
-                self.reject(GiveUp(_TOO_MANY))
+                self.reject(found_mistake(_TOO_MANY))
         group = kind(self, members)
         self.replay.unawaited[group] = None
         return group

@@ -15,7 +15,7 @@ from quorate.base.errors import EncryptionError
 from quorate.base.values.step_values import AFTER_FAILURE, CANCEL, STEPS_MAX, base_of
 from quorate.conversion.results import ResultType
 from quorate.conversion.scrubbing import NO_RUN
-from quorate.worker.context import GiveUp, NotStarted
+from quorate.worker.context import GiveUp, NotStarted, found_mistake
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core import saved_results
 from quorate.worker.steps.core.journal import Journal, is_due
@@ -311,7 +311,7 @@ class Replay:
             return None
         if (count := len(new.union(self.saved, self.backlog.steps))) <= STEPS_MAX:
             return None
-        return GiveUp(
+        return found_mistake(
             f"steps_full: the task would have {count:,} steps, the limit is {STEPS_MAX:,}, so"
             f" {wait.step.name} starts none; submit independent items as separate tasks, or use"
             " restart between smaller groups"

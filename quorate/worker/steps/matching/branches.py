@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from contextvars import ContextVar
 from typing import Any
 
-from quorate.worker.context import GiveUp
+from quorate.worker.context import found_mistake
 
 _DEPTH_MAX = 32  # The thread of a pool is a new branch in each run that it serves.
 
@@ -81,7 +81,7 @@ class Branches:
         if last_branch is not branch and branch.races_with(other=last_branch, used=last_use):
             # 1. Two branches use one name, and the first to come gets the number 1.
             # 2. In a replay the other may come first, and would get that step's result.
-            raise GiveUp(
+            raise found_mistake(
                 f"two concurrent branches use the step name {name!r}, so a replay could swap their"
                 " results: give each branch its own names"
             )

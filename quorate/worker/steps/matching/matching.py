@@ -23,7 +23,7 @@ from quorate.base.values.step_values import (
     base_of,
 )
 from quorate.conversion.encryption.keys import Key, key_of
-from quorate.worker.context import GiveUp
+from quorate.worker.context import GiveUp, found_mistake
 from quorate.worker.handler import Handler
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.core.journal import (
@@ -187,7 +187,7 @@ class Matching:
         first, last = next(iter(self._unreached)), next(reversed(self._unreached))
         saved = self._saved.get(last)
         how = "completed" if saved is not None and saved.status == "completed" else "not completed"
-        return GiveUp(
+        return found_mistake(
             f"an earlier run began to compensate with the step {first!r}, and this run would go on"
             f" as if it had not. Check that the compensation is whole: its last step, {last!r}, has"
             f" {how}. Then use `quorate resume ID --from STEP --new-keys` with the first step that"

@@ -15,7 +15,7 @@ from typing import Any
 from quorate.base.values.step_values import COPIES_BYTES_MAX, base_of
 from quorate.conversion.copies import SCALARS
 from quorate.runtime import once
-from quorate.worker.context import GiveUp
+from quorate.worker.context import found_mistake
 from quorate.worker.steps.kinds import Call, Single
 from quorate.worker.steps.plain_data import Copier, differs
 from quorate.worker.steps.running.binding import Binding, RunningCode
@@ -82,7 +82,7 @@ def copy(step: Single, binding: Binding) -> None:
                 step.copies = Copies(step, first, resources, copier.size)
             mistake = _OF_TOO_MUCH if is_too_much else None
     if mistake is not None:
-        raise GiveUp(f"the step {base_of(step.name)!r} {mistake}")
+        raise found_mistake(f"the step {base_of(step.name)!r} {mistake}")
 
 
 class Copies:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, cast
 from quorate.base.system.clocks import monotonic_seconds
 from quorate.base.values.events import EVENT_ERROR_MAX
 from quorate.base.values.step_values import PAUSING_ATTEMPTS, base_of
-from quorate.worker.context import GiveUp
+from quorate.worker.context import GiveUp, is_mistake
 from quorate.worker.exceptions import log_failure
 from quorate.worker.outcomes import (
     STOP_SIGNAL_SECONDS,
@@ -29,6 +29,7 @@ from quorate.worker.outcomes import (
     is_interruption,
 )
 from quorate.worker.retry import Retry
+from quorate.worker.runs.failed_runs import PAUSED
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single, Wait
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
     from quorate.worker.steps.running.engine import Engine
 
 THREADS_MAX = 32  # How many plain functions of one run may run at the same time.
-_PAUSED = ", and pauses until `quorate resume {}`"
 
 # A test's cluster sets this. It gets the task's id, the step's name and the last attempt's error.
 on_pause: ContextVar[Callable[[str, str, BaseException], None] | None] = ContextVar(
@@ -398,11 +398,12 @@ class Attempts:
         if (isinstance(error, GiveUp) or is_last) and not replay.ends_at_errors:
             if function.has_timed_out:  # Its `TimeoutError` is not the function's own.
                 fields = {"error": fields["error"]}
-            if self._pauses_at_last(step) and not isinstance(error, GiveUp):
+            if self._pauses_at_last(step) and (is_mistake(error) or not isinstance(error, GiveUp)):
+                fields |= {"mistake": True} if is_mistake(error) else {}
                 replay.backs_off(step, {**fields, "attempt": self._attempt_fields(step)})
                 if (keep := function.variables.get(on_pause)) is not None:
                     keep(self._context.task_id, step.name, error)
-                advice = _PAUSED.format(self._context.task_id)
+                advice = PAUSED.format(self._context.task_id)
                 self._log(function, error, is_final=True, advice=advice)
             else:
                 replay.gave_up(step, {**fields, **mark}, len(str(fields)))

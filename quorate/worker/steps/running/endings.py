@@ -9,7 +9,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from quorate.base.values.step_values import CANCEL
-from quorate.worker.context import GiveUp
+from quorate.worker.context import GiveUp, found_mistake
 from quorate.worker.outcomes import Suspended
 from quorate.worker.steps.errors import is_saved
 from quorate.worker.steps.kinds import Part
@@ -59,7 +59,7 @@ def of_handler(engine: Engine, error: BaseException | None) -> Suspended | BaseE
     # 2. Only a wait starts a step, so the task would complete without that work.
     for step in engine.forgotten:
         if step in replay.unawaited and step.name not in replay.saved:
-            return GiveUp(
+            return found_mistake(
                 f"the handler returned without waiting for step {step.name!r}, which never"
                 " started: await it, or call its result() in a plain handler"
             )

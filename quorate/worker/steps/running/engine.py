@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Literal, NoReturn, Protocol, cast
 
 from quorate.base.values.step_values import CANCEL, CLEANUP, base_of
-from quorate.worker.context import Context, GiveUp, NotStarted
+from quorate.worker.context import Context, GiveUp, NotStarted, found_mistake
 from quorate.worker.kept_values import kept, kept_checkpoint
 from quorate.worker.outcomes import Suspended
 from quorate.worker.session.actions import Object
@@ -137,7 +137,7 @@ class Engine:
         """Wait for *step* on this thread."""
         with self.lock:
             if not step.is_settled and asyncio._get_running_loop() is self.loop:
-                self.unwind(GiveUp(f"result() would block the event loop: await {step!r}"))
+                self.unwind(found_mistake(f"result() would block the event loop: await {step!r}"))
             waiter = None
             if not self._settle(step):
                 waiter = ThreadWaiter(step, self.branches.current().owner, self.loop)
@@ -385,7 +385,7 @@ class Engine:
         if type(ending) is GiveUp and (children := self.replay.matching.compensating_children()):
             ending = Suspended("suspend", {"until": [children]})
         if type(ending) is StepsChanged and self.shared.replays:
-            raise GiveUp(str(ending))  # A test must not pass because a later try is lucky.
+            raise found_mistake(str(ending))  # A test must not pass because a later try is lucky.
         if isinstance(ending, BaseException):
             raise ending
         if ending is None:

@@ -18,7 +18,7 @@ from quorate.conversion import step_results
 from quorate.conversion.encryption.envelopes import is_envelope
 from quorate.conversion.encryption.keys import has_keys
 from quorate.worker.cancellation import Cancellation, StopReason
-from quorate.worker.context import Context, GiveUp
+from quorate.worker.context import Context, found_mistake
 from quorate.worker.kept_values import Marked, kept_encrypted, kept_result, kept_with_size
 from quorate.worker.loading import flask_context
 from quorate.worker.outcomes import Completed, UnreportableError, exited, failure
@@ -186,7 +186,7 @@ def check_caller(replay: Replay, name: str) -> None:
             f"the function of step {outer.name!r} uses the step {name!r}, which a replay would"
             " skip: call the function directly, or make it a @task handler"
         )
-        outer.workflow.reject(GiveUp(mistake))
+        outer.workflow.reject(found_mistake(mistake))
 
 
 def call_on(loop: asyncio.AbstractEventLoop, function: Callable[..., object], *args: Any) -> None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol
 from quorate.base.values.frozen_texts import REJECTED
 from quorate.base.values.step_values import CLEANUP
 from quorate.tracing.active import carried
-from quorate.worker.context import GiveUp
+from quorate.worker.context import found_mistake
 from quorate.worker.retry import Retry
 from quorate.worker.session.actions import Object, OnReply
 from quorate.worker.steps.core.journal import JournalCache
@@ -151,7 +151,7 @@ def _failure(status: int, problem: Object) -> Exception:
     detail = problem.get("detail", f"HTTP status {status}")
     if status == _FULL:
         return Retry(detail, after=GIVE_BACK_SECONDS, counts=False)
-    return GiveUp(REJECTED.message(detail))
+    return found_mistake(REJECTED.message(detail))
 
 
 class Saver:

@@ -13,7 +13,7 @@ from collections.abc import Generator
 from typing import Any, NoReturn, cast
 
 from quorate.base.values.step_values import CLEANUP, base_of
-from quorate.worker.context import GiveUp, NotStarted
+from quorate.worker.context import GiveUp, NotStarted, found_mistake, is_mistake
 from quorate.worker.retry import Retry
 from quorate.worker.steps.core.wait_order import Order
 from quorate.worker.steps.errors import is_saved
@@ -67,7 +67,7 @@ class AsyncioShell:
         task = asyncio.current_task()
         is_eager = task is not self._root and self._activity.has_missed(task)
         if is_eager and self.replay.rules.refuses_eager_tasks and self.phases.lease != "ended":
-            self._engine.unwind(GiveUp(_OF_EAGER_TASK))
+            self._engine.unwind(found_mistake(_OF_EAGER_TASK))
         if self._activity.callbacks != self._callbacks_at_rest and step in self.replay.unawaited:
             return self._wait_with_scope(step)
         return self._engine.wait(step, self._new_waiter)
@@ -316,7 +316,8 @@ class AsyncioShell:
         if isinstance(error, NotStarted) or (isinstance(error, Retry) and not error.counts):
             return False
         is_last = self._engine.context.is_last_attempt and not self.replay.pauses
-        if is_saved(error) or isinstance(error, GiveUp) or is_last:
+        gives_up = isinstance(error, GiveUp) and not (self.replay.pauses and is_mistake(error))
+        if is_saved(error) or gives_up or is_last:
             return True
         # 1. The handler raises in its last attempt, and its branches begin to compensate.
         # 2. Their steps reset the attempts, so the next run raises in what is no longer the last.

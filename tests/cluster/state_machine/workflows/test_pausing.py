@@ -27,6 +27,15 @@ def state_attempts(driver, type_, attempts):
     driver.do(SetTypeOptions((type_,), (TypeOptions(type_, max_attempts=attempts),)))
 
 
+def test_a_mistake_pauses_a_function_at_once(driver):
+    driver.start("a")
+
+    driver.add("a", raised("ship#1", 1)._replace(is_mistake=True))
+    driver.suspend("a", "ship#1")
+
+    assert driver.paused() == ["a"]
+
+
 def test_a_function_is_tried_for_an_hour_at_most_five_minutes_apart_and_then_pauses(driver):
     delays_ms = []
     for attempt in range(1, PAUSING_ATTEMPTS + 1):
