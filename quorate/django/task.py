@@ -14,7 +14,7 @@ from uuid import UUID
 from django.utils import timezone
 
 from quorate.base.values.constants import PARAMETERS_ENTRY
-from quorate.base.values.new_task import PRIORITY_NORMAL
+from quorate.base.values.new_task import DEFAULT_ATTEMPTS_META, PRIORITY_NORMAL
 from quorate.client.current_run import begin_effect
 from quorate.client.declarations import LimitUnits, with_limits
 from quorate.client.submissions import (
@@ -172,6 +172,8 @@ def options_of(task: Task[..., Any], defaults: Mapping[str, Any]) -> SubmitOptio
         "queue": task.queue_name,
         "priority": as_quorate_priority(task.priority),
     }
+    if task_options["max_attempts"] is None and (attempts := defaults.get("max_attempts")):
+        options["meta"] = {**(options.get("meta") or {}), DEFAULT_ATTEMPTS_META: str(attempts)}
     if "notify" in options:
         options["notify"] = _with_paths(options["notify"])
     return cast("SubmitOptions", options)
@@ -232,6 +234,8 @@ def submission_of(
     options = options_of(task, defaults)
     chosen = getattr(task, "_chosen", ())
     implicit = {name: value for name, value in options.items() if name not in chosen}
+    if attempts := (options.get("meta") or {}).get(DEFAULT_ATTEMPTS_META):
+        implicit[f"meta.{DEFAULT_ATTEMPTS_META}"] = attempts
     if task.priority:
         options["meta"] = {**(options.get("meta") or {}), PRIORITY_ENTRY: str(int(task.priority))}
         if "priority" in implicit:

@@ -438,7 +438,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         False,  # lacks_space
         spec.plain.is_at_most_once,
         spec.plain.pauses,
-        replay >= SIXTH_REPLAY and pausing.is_stated(state, spec.plain),
+        replay >= SIXTH_REPLAY and pausing.is_stated(state, spec.plain, extras),
     )
     return _new(Lease, values)
 

@@ -240,6 +240,9 @@ LEFT_OUT_BITS: Final = {
     for position, name in enumerate(TypeOptions._fields[1:])
     if name not in ("batch", "aliases")
 }
+# If this entry of `meta` equals `max_attempts`, that is a framework's default, and states nothing.
+# Unlike a field, nodes of all releases keep it wherever a task is described, and so do copies.
+DEFAULT_ATTEMPTS_META: Final = "quorate_default_attempts"
 TYPE_OPTIONS_FIELDS_V3: Final[int] = 11  # The number of fields that state machine version 3 has.
 _NO_TYPE_OPTIONS: Final = TypeOptions("")
 

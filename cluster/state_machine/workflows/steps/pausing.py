@@ -14,8 +14,11 @@ from functools import lru_cache
 from typing import Final
 
 from quorate.base.values.new_task import (
+    DEFAULT_ATTEMPTS_META,
     LEFT_OUT_BITS,
+    NO_EXTRAS,
     Backoff,
+    Extras,
     NewTask,
     TaskSpec,
     replaceable_values,
@@ -37,18 +40,21 @@ ATTEMPTS_MIN: Final = 4
 ATTEMPTS_MAX: Final = 100
 
 
-def is_stated(state: State, spec: TaskSpec, option: str = "max_attempts") -> bool:
-    """Whether the submission or the type has this *option*, which is otherwise a node's default."""
-    if not spec.left_out & LEFT_OUT_BITS[option]:
+def is_stated(state: State, spec: TaskSpec, extras: Extras | None) -> bool:
+    """Whether the submission or the type has a `max_attempts` that is no default."""
+    is_given = not (spec.pauses or spec.left_out & LEFT_OUT_BITS["max_attempts"])
+    if is_given and not _is_default(spec.policy.max_attempts, (extras or NO_EXTRAS).meta):
         return True
     options = state.of(OptionsByType).get(spec.type)
-    return options is not None and getattr(options, option) is not None
+    if options is None or options.max_attempts is None:
+        return False
+    return not _is_default(options.max_attempts, options.meta or ())
 
 
 def applies_to(state: State, workflow: Task) -> bool:
     """Whether the steps of *workflow* pause, unless they state their own attempts."""
     spec = workflow.spec.plain
-    return spec.replay >= SIXTH_REPLAY and not is_stated(state, spec)
+    return spec.replay >= SIXTH_REPLAY and not is_stated(state, spec, workflow.extras)
 
 
 def options_of(state: State, task: Task, new: NewAttempt, *, may_pause: bool) -> Attempts:
@@ -66,16 +72,17 @@ def for_children(
     given = spec = None  # Adjacent children with the same spec share the derived one too.
     changed = []
     for new, may in zip(children, may_pause, strict=True):
-        if may and (spec is None or new.spec is not given):
+        pauses = may and not is_stated(state, new.spec, new.extras)
+        if pauses and new.spec is not given:
             given, spec = new.spec, _for_child(state, new.spec)
-        changed.append(new._replace(spec=spec) if may and spec else new)
+        changed.append(new._replace(spec=spec) if pauses and spec else new)
     return tuple(changed)
 
 
 def obey_type(state: State, child: Task) -> None:
     """Give *child* the attempts of its type, if a worker has stated them since its creation."""
     spec, options = child.spec.plain, state.of(OptionsByType).get(child.spec.type)
-    if options is not None and options.max_attempts and is_stated(state, spec):
+    if options is not None and options.max_attempts and is_stated(state, spec, child.extras):
         policy = spec.policy._replace(max_attempts=options.max_attempts)
         transitions.change_spec(state, child, spec._replace(policy=policy, pauses=False))
 
@@ -113,9 +120,11 @@ def count_paused_child(state: State, child: Task) -> None:
     transitions.set_timer(state, child)
 
 
+def _is_default(max_attempts: int, meta: tuple[tuple[str, str], ...]) -> bool:
+    return (DEFAULT_ATTEMPTS_META, str(max_attempts)) in meta
+
+
 def _for_child(state: State, spec: TaskSpec) -> TaskSpec:
-    if is_stated(state, spec):
-        return spec
     backoff = _backoff_of(state, spec)
     policy = spec.policy._replace(max_attempts=_attempts_for(backoff), backoff=backoff)
     submitted = spec.submitted or replaceable_values(spec)  # A resume compares the code with it.
@@ -123,8 +132,8 @@ def _for_child(state: State, spec: TaskSpec) -> TaskSpec:
 
 
 def _backoff_of(state: State, spec: TaskSpec) -> Backoff:
-    backoff = spec.policy.backoff
-    if is_stated(state, spec, "backoff"):
+    backoff, options = spec.policy.backoff, state.of(OptionsByType).get(spec.type)
+    if not spec.left_out & LEFT_OUT_BITS["backoff"] or (options and options.backoff):
         return backoff
     return backoff._replace(max_ms=min(backoff.max_ms, max(DELAY_MS_MAX, backoff.initial_ms)))
 
