@@ -15,6 +15,7 @@ from quorate.base.values.step_values import (
     DEPENDENCY_PREFIX,
     PATCH_PREFIX,
     REJECTION_PREFIX,
+    RESUME,
     SIGNAL_PREFIX,
     TIMER_PREFIX,
     StepKind,
@@ -147,6 +148,7 @@ class _Comparison:
         ]
         self._new = [start for start in run.starts if start.step.name not in self._steps]
         may_go_further = self._waits_for_dependencies() or self._has_timed_out()
+        may_go_further |= RESUME in self._task["blocked_on"]  # A paused child has stopped anywhere.
         # Whether the earlier code had run as far as the saved steps allow.
         self._was_at_rest = self._task["status"] in ("blocked", "completed") and not may_go_further
 

@@ -69,6 +69,7 @@ class Survey:
         self._queues = queues
         self._statuses = (*UNFINISHED, "failed") if with_failed else UNFINISHED
         self._served_queues = queues_of(program.handlers)
+        self._workflow_types: set[str] = set()
         self._workflow_slots = asyncio.Semaphore(WORKFLOWS_MAX)
         self._large_task_lock = asyncio.Lock()
 
@@ -95,7 +96,6 @@ class Survey:
         self._count(queues)
         self._check_queue_names(queues, schedules)
         self._check_schedules(schedules)
-        await add_breaks(self.findings, self._client)
         chosen_queues = dict.fromkeys(self._queues or [""])  # "" stands for all queues.
         try:
             async with asyncio.TaskGroup() as group:
@@ -113,6 +113,8 @@ class Survey:
                             self._add(task, self._judge_data(task))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
+        handlers = self._program.handlers.values()
+        await add_breaks(self.findings, self._client, handlers, self._workflow_types)
 
     def check_unsent(self, tasks: Sequence[Mapping[str, Any]] | None) -> None:
         """Check the tasks of an outbox, which the cluster does not have yet."""
@@ -228,6 +230,8 @@ class Survey:
 
     def _add(self, task: Object, findings: list[Finding], *, is_workflow: bool = False) -> None:
         is_workflow |= "replay" in task
+        if is_workflow:
+            self._workflow_types.add(task["type"])
         self.counts["workflows" if is_workflow else "tasks"] += 1
         self.leftovers.add_task(task, task["id"])
         if is_workflow or may_be_workflow(task):

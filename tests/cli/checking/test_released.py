@@ -27,6 +27,7 @@ async def test_unchanged_code_gives_no_finding(way, tmp_path):
     assert {group.kind for group in survey.findings.groups()} <= {"upgrade"}  # For old rules.
     has_old_rules = cluster["rules"] < SIXTH_REPLAY_FROM
     assert any("a step's method" in each.text for each in survey.findings.groups()) == has_old_rules
+    assert any("max_attempts=4" in each.text for each in survey.findings.groups()) == has_old_rules
     assert survey.counts["workflows"] == len(WRITTEN["ids"])
 
 
