@@ -57,7 +57,7 @@ FIELDS: Mapping[type, tuple[str, ...]] = {
     types.Task: (
         "type", "queue", "tenant", "requires", "limits", "schedule", "submitted_by",
         "code_version", "traceparent", "waiting_for", "step_counts", "child_counts",
-        "origin_tenant",
+        "origin_tenant", "omitted",
     ),
     types.TaskEvent: ("position", "kind", "by"),
     types.TaskPage: ("next",),

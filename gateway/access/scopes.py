@@ -20,7 +20,13 @@ from dataclasses import replace
 from typing import Any, TypeVar, cast
 
 from quorate.base.errors import BodyUnavailable
-from quorate.base.values.new_task import NewTask, Notify, TaskSpec, replaceable_values
+from quorate.base.values.new_task import (
+    LEFT_OUT_BITS,
+    NewTask,
+    Notify,
+    TaskSpec,
+    replaceable_values,
+)
 from quorate.cluster.replica import Replica
 from quorate.cluster.results import Consistency, QueryResult
 from quorate.cluster.state_machine.commands import Command, Refused
@@ -62,6 +68,8 @@ from quorate.gateway.schema.queries import Reading
 A = TypeVar("A")
 R = TypeVar("R")
 
+# These stay left out, because a workflow whose attempts count as stated would never pause.
+_RETRY_OPTIONS = LEFT_OUT_BITS["max_attempts"] | LEFT_OUT_BITS["backoff"]
 _CHECKED_OPTIONS = QUEUE_LEFT_OUT | NOTIFY_LEFT_OUT | META_LEFT_OUT
 # For each error code that reports an unknown record, the query that reads such a record.
 _QUERY_BY_ERROR: Mapping[str, Callable[[str], Query[Any]]] = {
@@ -171,7 +179,7 @@ def _with_all_options(types: OptionsByType, caller: Caller, spec: TaskSpec) -> T
         raise Problem("forbidden", hidden_option_error(spec, option))
     # `apply` takes tasks, so wrap the spec in a blank one.
     (applied,) = types.apply((NewTask("", b"", spec),))
-    settled = applied.spec._replace(left_out=0)
+    settled = applied.spec._replace(left_out=spec.left_out & _RETRY_OPTIONS)
     if settled.notify is None:
         return settled
     if settled.notify == _notify_of_type(types, spec) and types.is_in_default_queue(spec):

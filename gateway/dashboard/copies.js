@@ -34,8 +34,10 @@ const AT_ONCE = 4; // A browser opens at most six connections to a host.
 /** The data of a task, exactly as the node writes it. */
 export const dataText = async ({ id }) => (await readWhole(`tasks/${part(id)}/data`)).text();
 
+const namesOf = (task) => COPIED.filter((name) => !task.omitted?.includes(name));
+
 const optionsOf = (task) => ({
-	...withoutEmpty(Object.fromEntries(COPIED.map((name) => [name, task[name]]))),
+	...withoutEmpty(Object.fromEntries(namesOf(task).map((name) => [name, task[name]]))),
 	...(task.schedule && { meta: { ...task.meta, quorate_scheduled_for: task.run_at } }),
 });
 

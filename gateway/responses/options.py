@@ -35,6 +35,12 @@ def _returned_of_spec(spec: TaskSpec) -> dict[str, object]:
     return {option.name: option.show(option.stored_in(spec, extras)) for option in _RETURNED}
 
 
+def omitted_retries(spec: TaskSpec) -> list[str]:
+    """The options of retries that the submission has omitted. A copy must not state them."""
+    omitted = spec.left_out | (OPTIONS["max_attempts"].bit if spec.pauses else 0)
+    return [name for name in ("max_attempts", "backoff") if omitted & OPTIONS[name].bit]
+
+
 def given_options(task: StoredOptions) -> dict[str, object]:
     """The options of a task as a submission gives them, without those that it omitted."""
     spec, extras = task.spec, task.extras or NO_EXTRAS

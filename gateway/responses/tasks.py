@@ -14,7 +14,7 @@ from quorate.base.values.events import EVENT_ERROR_MAX
 from quorate.base.values.new_task import NO_EXTRAS, NewTask
 from quorate.cluster.state_machine.read_only.searches.queries import TaskView
 from quorate.gateway.access.permits import current_caller, may_name
-from quorate.gateway.responses.options import returned_options
+from quorate.gateway.responses.options import omitted_retries, returned_options
 from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import add_unset, leave_out, stored
 from quorate.protocol import types
@@ -114,6 +114,8 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
         fields["argument"] = view.spec.argument
     if view.spec.has_steps:
         fields["replay"] = view.spec.replay
+    if view.status.is_final and (omitted := omitted_retries(view.spec)):
+        fields["omitted"] = omitted
     if view.next_task is not None:
         fields["next_task_id"] = view.next_task
     if view.blocked_until_ms is not None:

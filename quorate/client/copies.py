@@ -156,7 +156,8 @@ def _submission(id_: str, task: Mapping[str, Any], data: Any) -> dict[str, Any]:
     # This import loads a part of the state machine, which other calls do not need.
     from quorate.protocol.validation.task_options import COPIED  # noqa: PLC0415
 
-    options = {name: task[name] for name in COPIED if task.get(name) is not None}
+    names = (name for name in COPIED if name not in task.get("omitted", ()))
+    options = {name: task[name] for name in names if task.get(name) is not None}
     if task.get("schedule") is not None:
         options["meta"] = {**task["meta"], SCHEDULED_FOR_META: task["run_at"]}
     return {**options, "id": id_, "data": data}

@@ -68,7 +68,9 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.cluster.state_machine.workflows import endings
+from quorate.cluster.state_machine.workflows.steps import pausing
 from quorate.gateway.access.roles import Role, queues_with
+from quorate.gateway.responses.options import omitted_retries
 from quorate.gateway.responses.tasks import serialize_task
 from quorate.node.backup_storage import age, places
 from quorate.protocol.validation.task_options import STORED
@@ -599,6 +601,11 @@ def _submission(machine: StateMachine, task: Task, twins: Twins) -> Object:
     fields = dict(serialize_task(view)) | exact
     if _is_debounced(task):
         fields["run_at"] = None  # While it waited, a newer task of its key could overtake it.
+    spec = task.spec.plain
+    # The cluster may lack the options of the type, so keep what they have stated.
+    is_stated = spec.is_at_most_once or pausing.is_stated(machine.state, spec, task.extras)
+    if not is_stated and "max_attempts" in omitted_retries(spec):
+        fields["max_attempts"] = None
     options = {name: fields[name] for name in _COPIED if fields.get(name) is not None}
     payload = machine.state.answer(read_whole, task.payload, {})
     return options | {"data": decode_stored(payload, view.content_type)}

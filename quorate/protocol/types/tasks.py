@@ -96,6 +96,13 @@ class Pause(TypedDict):
 class OptionalTaskFields(TypedDict):
     argument: NotRequired[Annotated[str, "As it was submitted. A copy of the task needs it too."]]
     replay: NotRequired[Annotated[Count, "Only for a workflow: the version of its replays."]]
+    omitted: NotRequired[
+        Annotated[
+            list[str],
+            "For an ended task: which of `max_attempts` and `backoff` its submission has omitted."
+            " A copy must omit them too, or its steps would fail instead of pausing.",
+        ]
+    ]
     next_task_id: NotRequired[Annotated[Id, "The task that has got its unread messages."]]
     data_bytes: NotRequired[LargeSize]
     result_bytes: NotRequired[LargeSize]
