@@ -261,6 +261,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}Tasks of {{ $labels.type }} have failed permanently in the last ten minutes"
+      - alert: QuorateTasksPaused
+        expr: max by (quorate_cluster, queue, type) (quorate_paused_tasks) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ with $labels.quorate_cluster }}[{{ . }}] {{ end }}{{ $value }} tasks of {{ $labels.type }} in the queue {{ $labels.queue }} are paused, and wait for a resume"
       - alert: QuorateChildrenFailed
         expr: max by (quorate_cluster, type) (quorate_symptoms{kind="failed_children"}) > 0
         for: 5m

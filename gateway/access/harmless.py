@@ -91,8 +91,8 @@ QUEUE_RECORDS = frozenset({
 PARAMETERS = frozenset({
     "children", "code_version", "consistency", "created_after", "created_before", "cursor",
     "finished_after", "finished_before", "from", "kind", "last_event_id", "limit", "min_index",
-    "needs_limit", "origin", "parent", "queue", "range", "schedule", "sort", "status", "task",
-    "tenant", "type", "wait", "worker", "workflows",
+    "needs_limit", "origin", "parent", "paused", "queue", "range", "schedule", "sort", "status",
+    "task", "tenant", "type", "wait", "worker", "workflows",
 })  # fmt: skip
 
 # The labels of metrics that a monitor may see.

@@ -1,4 +1,4 @@
-"""Groups retrying and failed tasks into incidents: one incident for each error.
+"""Groups retrying, paused and failed tasks into incidents: one incident for each error.
 
 A plain task, a step, a child and the workflow that fails with it all belong to one incident.
 """
@@ -33,6 +33,7 @@ class Incident(Tally):
         "children",
         "error",
         "failed",
+        "paused",
         "queues",
     )
 
@@ -41,6 +42,7 @@ class Incident(Tally):
         self.error = error  # The title. As the filter `error_group`, it selects these tasks.
         self._cause = cause
         self.failed = self.children = 0  # Dead letters, and failed children.
+        self.paused = 0
         self.queues: set[str] = set()
         self._unusual = 0  # The failed attempts that exceed the usual noise.
         self._polling = 0  # The tasks that have asked for their retry, and have most attempts left.
@@ -50,7 +52,7 @@ class Incident(Tally):
 
     def level(self, now_ms: int) -> types.WorkProblemLevel | None:
         """How serious it is; None if its failures are the usual noise."""
-        if self._unusual >= _UNUSUAL_MIN:
+        if self.paused or self._unusual >= _UNUSUAL_MIN:
             return "error"
         if not (self.failed or self.children):
             return "notice" if self._polling >= _UNUSUAL_MIN else None
@@ -61,6 +63,8 @@ class Incident(Tally):
         filters: list[types.WorkFilter] = [
             {"status": status} for status in sorted(self._statuses, reverse=True)
         ]
+        if self.paused:
+            filters.append({"paused": True})
         if self._first_ms is not None:
             after = timestamps.format_ms(self._first_ms + calendar_offset_ms)
             filters.append({"status": "failed", "finished_after": after})
@@ -73,13 +77,16 @@ class Incident(Tally):
         return filters
 
     def add_retrying(self, key: Group, group: Retrying) -> None:
-        """Add tasks that wait for another attempt."""
+        """Add tasks that wait for another attempt, or for a resume."""
         self._add(key.queue, group.count, group.since_ms or 0, group.task_id)
         self.types.update(group.types)
         self.tenants.update(group.tenants)
         self._unusual += group.unusual
         self._polling += group.polling
-        self._statuses.add("blocked" if key.is_step else "retrying")
+        if key.is_paused:
+            self.paused += group.count
+        else:
+            self._statuses.add("blocked" if key.is_step else "retrying")
 
     def add_failed(self, share: Share, *, are_children: bool) -> None:
         """Add dead letters, or failed children."""

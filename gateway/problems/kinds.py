@@ -8,6 +8,10 @@ from typing import NamedTuple
 from quorate.protocol import types
 
 _ERRORS = "`quorate errors` groups the failed tasks, and shows how to resume them."
+_RESUME = (
+    "Paused tasks wait for you: `quorate resume --paused` tries their steps again. To select only"
+    " these, add --error-group with this error. `quorate task ID` shows the other ways to go on."
+)
 _RUN_NOW = (
     "Tasks that are retrying go on by themselves. `quorate run-now --all` ends the backoff of all"
     " tasks. To select only these, give --error-group with this error in place of --all."
@@ -224,9 +228,9 @@ KINDS: Mapping[types.WorkProblemKind, Kind] = {
 }
 
 
-def incident_advice(retrying: int, failed: int) -> str:
+def incident_advice(retrying: int, paused: int, failed: int) -> str:
     """The advice for an incident. It names only the commands that apply to some of its tasks."""
-    parts = ((_RUN_NOW, retrying), (_ERRORS, failed))
+    parts = ((_RUN_NOW, retrying), (_RESUME, paused), (_ERRORS, failed))
     return " ".join([KINDS["failing_tasks"].advice, *(text for text, count in parts if count)])
 
 

@@ -166,6 +166,7 @@ def _serialize_problem(counts: Counts, rated: _RatedProblem) -> types.WorkProble
         "filters": [],
         "error": None,
         "retrying": 0,
+        "paused": 0,
         "failed": 0,
         "failed_children": 0,
         "key": None,
@@ -222,20 +223,23 @@ def _subject_of(problem: types.WorkProblem, name: str) -> str:
 
 
 def _add_incident(problem: types.WorkProblem, incident: Incident, counts: Counts) -> None:
-    failed, children = incident.failed, incident.children
-    retrying = incident.count - failed - children
+    paused, failed, children = incident.paused, incident.failed, incident.children
+    retrying = incident.count - paused - failed - children
     parts = []
     if retrying:
         parts.append(f"{retrying:,} {'task is' if retrying == 1 else 'tasks are'} retrying")
+    if paused:
+        parts.append(f"{paused:,} {'task is' if paused == 1 else 'tasks are'} paused")
     if failed:
         parts.append(format_summary("failing_tasks", failed))
     if children:
         parts.append(format_summary("failed_children", children))
     problem["summary"] = ", and ".join(parts)
-    problem["advice"] = incident_advice(retrying, failed + children)
+    problem["advice"] = incident_advice(retrying, paused, failed + children)
     problem["error"] = incident.error
     problem["queues"] = sorted(incident.queues)
     problem["retrying"] = retrying
+    problem["paused"] = paused
     problem["failed"] = failed
     problem["failed_children"] = children
     problem["filters"] = incident.filters(counts.calendar_offset_ms)

@@ -48,7 +48,10 @@ def add_stall(problem: types.WorkProblem, stall: Stall) -> None:
     worst = stall.worst
     quiet = format_ms(worst.quiet_ms)
     held = _HELD[worst.kind].format(worst.name)
-    if worst.is_retrying:
+    if worst.is_paused:
+        problem["summary"] += f" behind a task that has been paused for {quiet}"
+        problem["advice"] = "Mend the cause. After `quorate resume ID`, the others follow in order."
+    elif worst.is_retrying:
         problem["summary"] += f" behind a task that has been retrying for {quiet}"
         problem["advice"] = "Mend the cause of its error, or cancel it to free the key."
     elif worst.usual_ms is not None:

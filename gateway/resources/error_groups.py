@@ -1,4 +1,4 @@
-"""`/tasks/errors`: failed tasks, grouped by their errors.
+"""`/tasks/errors`: failed or paused tasks, grouped by their errors.
 
 The state machine reports *shares*: failed tasks of one queue that have the same cause. A cause is
 an error *group* and a *variant* of it, such as a status code. This module adds up the shares.
@@ -172,7 +172,10 @@ class _Period(NamedTuple):
 
 @resource.get("/errors", roles=MONITOR, scope=OWN_QUEUES, query=_LISTING)
 async def list_error_groups(call: Call, fields: FieldValues) -> Reply[types.ErrorGroups]:
-    """Group failed tasks of all types by error, and each group by step, status code or name."""
+    """Group failed tasks of all types by error, and each group by step, status code or name.
+
+    With `paused=true`, it groups the workflows with a paused step and the paused children instead.
+    """
     service, reading, caller = call.service, queries.reading_of(fields), current_caller()
     query = ListCauses(
         task_filters.filter_of(fields), of_children=fields.get(FAILED_CHILDREN, False)
@@ -186,9 +189,8 @@ async def list_error_groups(call: Call, fields: FieldValues) -> Reply[types.Erro
     return Reply(response, headers=read_headers(start, reading))
 
 
-async def _group_errors(
-    service: Service, until: float, query: ListCauses, sort: str, limit: int
-) -> types.ErrorGroups:
+async def _add_up(service: Service, until: float, query: ListCauses) -> tuple[_Sums, int]:
+    """The sums of all steps of *query*, and the calendar's offset."""
     result = await next_step(service, query, 0, until)
     sums = _Sums()
     sums.add(result.value.shares)
@@ -196,10 +198,17 @@ async def _group_errors(
         query = replace(query, cursor=result.value.next)
         result = await next_step(service, query, result.index, until)
         sums.add(result.value.shares)
+    return sums, result.value.calendar_offset_ms
+
+
+async def _group_errors(
+    service: Service, until: float, query: ListCauses, sort: str, limit: int
+) -> types.ErrorGroups:
+    sums, calendar_offset_ms = await _add_up(service, until, query)
     groups = nlargest(limit, await sums.groups(), key=attrgetter(sort, "last"))
-    period = _Period.of(groups, result.value.calendar_offset_ms)
+    period = _Period.of(groups, calendar_offset_ms)
     listed_max = LISTED_ALONE if len(groups) == 1 else LISTED
-    return {
+    response: types.ErrorGroups = {
         "groups": [
             await _serialize_group(group, period, sort, listed_max if rank < _DETAILED_MAX else 1)
             for rank, group in enumerate(groups)
@@ -209,6 +218,12 @@ async def _group_errors(
         "until": timestamps.format_ms(period.until_ms),
         "step_seconds": period.step_ms // 1000,
     }
+    if not query.filter.has_pause:
+        of_paused = replace(query, filter=query.filter._replace(has_pause=True))
+        paused, _ = await _add_up(service, until, of_paused)
+        if paused.total:
+            response["paused"] = paused.total
+    return response
 
 
 async def _serialize_group(

@@ -8,7 +8,11 @@ from typing import NamedTuple, TypeVar
 
 from prometheus_client.core import CounterMetricFamily, Metric
 
-from quorate.cluster.state_machine.read_only.symptoms import GetSymptoms, recent_dead_letters
+from quorate.cluster.state_machine.read_only.symptoms import (
+    GetSymptoms,
+    paused_tasks,
+    recent_dead_letters,
+)
 from quorate.cluster.state_machine.statistics.queries import (
     GetStatistics,
     ListRefusedStarts,
@@ -128,4 +132,5 @@ def _metrics(service: Service) -> list[Metric]:
         refused.add_metric([row.type, row.code_version], row.starts)
     machine, now_ms = service.replica.machine, _now_ms(service)
     recent = symptoms.recent_metric(recent_dead_letters(machine.state, now_ms - symptoms.RECENT_MS))
-    return [refused, symptoms.metric(machine.answer(GetSymptoms(now_ms))), recent]
+    paused = symptoms.paused_metric(paused_tasks(machine.state))
+    return [refused, symptoms.metric(machine.answer(GetSymptoms(now_ms))), recent, paused]

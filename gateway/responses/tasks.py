@@ -12,8 +12,11 @@ import msgspec
 
 from quorate.base.values.events import EVENT_ERROR_MAX
 from quorate.base.values.new_task import NO_EXTRAS, NewTask
+from quorate.cluster.state_machine.queue_patterns import matches
 from quorate.cluster.state_machine.read_only.searches.queries import TaskView
+from quorate.gateway.access.harmless import HIDDEN
 from quorate.gateway.access.permits import current_caller, may_name
+from quorate.gateway.access.redaction import readable_queues
 from quorate.gateway.responses.options import omitted_retries, returned_options
 from quorate.gateway.schema.response_sizes import OVERHEAD_BYTES_MAX, fitting_count, stored_bytes
 from quorate.gateway.schema.responses import add_unset, leave_out, stored
@@ -128,6 +131,9 @@ def _optional_fields(view: TaskView) -> types.OptionalTaskFields:
             "step": pause.step,
             "error": pause.error[:EVENT_ERROR_MAX],
         }
+        # A monitor may be allowed to read this task, but not its paused descendant.
+        if (readable := readable_queues()) and not matches(readable, pause.queue):
+            fields["paused"].update({"step": HIDDEN, "error": HIDDEN})
     if view.children:
         fields["children"] = view.children
         fields["child_counts"] = {name.value: count for name, count in view.child_counts}

@@ -27,7 +27,7 @@ KEPT_FIELDS = frozenset({
     # Actions on tasks, and their filters.
     "force", "signals", "all", "status", "queue", "type", "worker", "code_version", "schedule",
     "tenant", "origin", "parent", "needs_limit", "damaged", "children", "alone", "keep_keys",
-    "from_start", "overtaken",
+    "from_start", "overtaken", "paused",
     "created_after", "created_before", "finished_after", "finished_before", "over", "group",
     "in_maintenance",
     # Queues and limits.

@@ -77,6 +77,20 @@ def recent_metric(dead_letters: Counter[str]) -> Metric:
     return family
 
 
+def paused_metric(paused: Counter[tuple[str, str]]) -> Metric:
+    """The paused tasks by queue and type."""
+    family = GaugeMetricFamily(
+        "quorate_paused_tasks",
+        "Workflows that have a paused step, and paused children. They wait for a resume.",
+        labels=["queue", "type"],
+    )
+    counts = Counter(dict(paused.most_common(TYPES_MAX)))
+    counts[OTHER, OTHER] += paused.total() - counts.total()
+    for labels, count in counts.items():
+        family.add_metric(labels, count)
+    return family
+
+
 def _largest_first(found: Symptoms, kind: str) -> list[tuple[Group, int]]:
     groups = [(group, count) for group, count in found.counts.items() if group.kind == kind]
     return sorted(groups, key=lambda pair: (-pair[1], pair[0]))

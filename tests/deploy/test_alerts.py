@@ -22,6 +22,7 @@ from quorate.base.errors import QuorateError
 from quorate.cli.doctor.checks import examine
 from quorate.cli.doctor.findings import Level
 from quorate.cli.doctor.survey import survey
+from quorate.client.client import Client
 from quorate.cluster import host
 from quorate.cluster.replication.upgrade import Upgrade
 from quorate.cluster.state_machine.archive.records import Archive, ArchiveSettings
@@ -40,6 +41,7 @@ from tests.cluster.test_lost_entries import copy_node2
 from tests.cluster.test_scrubber import flip
 from tests.cluster.test_upkeep_failures import bug
 from tests.deploy.recordings import Recording, check_firing
+from tests.paused_workflows import pause
 from tests.served_nodes import ServedNodes, SlowSyncs, WrongClock, certificate
 from tests.test_monitoring_files import RULES
 from tests.waiting import wait_until
@@ -496,6 +498,12 @@ async def all_slots_of_a_queue_are_blocked(nodes):
 @case("TasksFail", size=3)
 async def a_task_fails_for_good(nodes):
     await nodes.run("fail", {"error": "always"}, max_attempts=1)
+
+
+@case("TasksPaused", doctor="tasks")
+async def a_step_pauses(nodes):
+    async with Client(nodes.urls["node1"]) as client:
+        await pause(client, "served")
 
 
 @case("ChildrenFailed", doctor="tasks")

@@ -67,6 +67,11 @@ def recent_dead_letters(state: State, since_ms: int) -> Counter[str]:
     return +counts
 
 
+def paused_tasks(state: State) -> Counter[tuple[str, str]]:
+    """How many tasks of each queue and type are paused, or have a paused step."""
+    return Counter([(task.spec.queue, task.spec.type) for task in state.tables.listing.paused])
+
+
 def _failed_children(state: State) -> Iterator[tuple[str, str, int]]:
     """The queues, types and numbers of those that `ListCauses` finds: the ones that are kept."""
     failed = state.tables.listing.failed_children.values()

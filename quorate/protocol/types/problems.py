@@ -23,6 +23,7 @@ class WorkFilter(TypedDict):
     type: NotRequired[str]
     schedule: NotRequired[str]
     needs_limit: NotRequired[str]
+    paused: NotRequired[Literal[True]]
     worker: NotRequired[Id]
     error_group: NotRequired[str]
     error_variant: NotRequired[str]
@@ -48,6 +49,7 @@ class WorkProblem(TypedDict):
     # name. They are never left out, because programs may read any field without checking `kind`.
     error: Annotated[str | None, "For `failing_tasks` and `held_key`: an example."]
     retrying: Annotated[Count, "For `failing_tasks`: how many tasks wait for another attempt."]
+    paused: Annotated[Count, "For `failing_tasks`: how many tasks wait for a resume."]
     failed: Annotated[Count, "For `failing_tasks`: the dead letters of the last day."]
     failed_children: Annotated[Count, "For `failing_tasks`: the failed children of the last day."]
     key: Annotated[str | None, "For `stalled`: the ordering key that the tasks wait for."]

@@ -55,13 +55,16 @@ class ErrorGroups(TypedDict):
     groups: list[ErrorGroup]
     count: Count
     others: Annotated[Count, "Number of failed tasks in the groups cut off by `limit`."]
+    paused: NotRequired[
+        Annotated[Count, "Set if paused tasks match too: how many. `paused=true` groups those."]
+    ]
     until: Annotated[Time, "End of the last interval in `steps`."]
     step_seconds: Count
 
 
 class WaitGroup(TypedDict):
     type: str
-    kind: Literal["signal", "sleep", "child", "function", "dependency"]
+    kind: Literal["signal", "sleep", "child", "function", "dependency", "paused"]
     step: Annotated[str, "The name of the step or the signal, without its number."]
     varies: Annotated[bool, "Whether the names differ. `…` then replaces words with digits."]
     count: Count

@@ -67,6 +67,7 @@ class Obstacle(NamedTuple):
     place: str | None = None  # Where the first holder stands.
     is_retrying: bool = False
     has_runs: bool = True  # If false, nothing holds the slots, and yet no worker takes a task.
+    is_paused: bool = False
 
 
 class Stall(Tally):
@@ -206,6 +207,11 @@ class Judge:
         if quiet_ms >= bound_ms:
             key = key_of(task) or ""
             self._add_line(task, Obstacle(KEY, key, (task,), quiet_ms, bound_ms, is_retrying=True))
+
+    def add_paused_key(self, task: Task, paused_ms: int) -> None:
+        """Report the tasks behind the key of a task that has a pause. Only a person ends that."""
+        quiet_ms, key = self._view.wall_ms - paused_ms, key_of(task) or ""
+        self._add_line(task, Obstacle(KEY, key, (task,), quiet_ms, bound_ms=0, is_paused=True))
 
     def is_in_way(self, holder: Task) -> bool:
         """Whether *holder* is late with its key, which is reported if tasks wait for that."""

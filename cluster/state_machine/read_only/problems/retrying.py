@@ -1,4 +1,4 @@
-"""Counts the tasks and the steps that wait for another attempt, by their errors.
+"""Counts the tasks and the steps that wait for another attempt or for a resume, by their errors.
 
 Some attempts fail in any busy cluster. So each failure is compared with the other runs of its type
 at that time, which the statistics have. A long backoff therefore hides nothing.
@@ -7,6 +7,7 @@ at that time, which the statistics have. A long backoff therefore hides nothing.
 from __future__ import annotations
 
 from collections import Counter
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorate.base.values.frozen_texts import ChosenRetry
@@ -25,8 +26,8 @@ from quorate.cluster.state_machine.read_only.problems.census import (
     tally_of,
 )
 from quorate.cluster.state_machine.read_only.problems.progress import Judge
-from quorate.cluster.state_machine.read_only.searches.causes import CAUSES_MAX
-from quorate.cluster.state_machine.records import keys
+from quorate.cluster.state_machine.read_only.searches.causes import CAUSES_MAX, pause_errors
+from quorate.cluster.state_machine.records import keys, pauses
 from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
 from quorate.cluster.state_machine.records.error_patterns import PATTERN_WORK, first_line
 from quorate.cluster.state_machine.records.steps import Attempts, Step, StepOutcome
@@ -43,11 +44,13 @@ from quorate.cluster.state_machine.statistics.records import (
     unpack,
 )
 from quorate.cluster.state_machine.workflows.records import Workflows
+from quorate.cluster.state_machine.workflows.steps import family
 
 REFUSED_STARTS: Final = "refused_starts"
 
 _COMPLETED_PER_FAILURE_MAX: Final = 4  # So a fifth of the attempts must fail.
 _ATTEMPTS_ALONE: Final = 5  # A task that has failed this often is unusual whatever the others do.
+_FAILING_MS: Final = 120_000  # The same holds for a step whose failures span this time.
 _TASK_WORK: Final = 6
 _LINES_MAX: Final = 10_000  # The cache of causes by error is cleared at this size.
 
@@ -59,6 +62,7 @@ class Group(NamedTuple):
     queue: str
     type: str
     is_step: bool
+    is_paused: bool = False
 
 
 class Retrying(Tally):
@@ -123,25 +127,35 @@ class _Counter:
         *,
         is_step: bool,
         is_polling: bool,
+        since_ms: int | None,
     ) -> Retrying:
-        """Count one task or step in its group, and return the group."""
+        """Count one task or step, and return its group. A step has failed since *since_ms*."""
         cached = self._view.state.tables.listing.causes  # A cache by task number, not replicated.
         cause = cached.get(task.number) or self._cause_of(error)
         if not is_step and len(cached) < CAUSES_MAX:  # Finding it is most of the work.
             cached[task.number] = cause
-        key = Group(cause, task.spec.queue, task.spec.type, is_step)
-        group = self._groups.get(key)
-        if group is None:
-            group = self._groups[key] = Retrying(first_line(error))
+        group = self._group(Group(cause, task.spec.queue, task.spec.type, is_step), error)
         group.add(task, 1, failed_ms)
         if is_polling:
             group.polling += 1
         elif attempts >= _ATTEMPTS_ALONE:
             group.unusual += attempts
+        elif attempts > 1 and since_ms is not None and failed_ms - since_ms >= _FAILING_MS:
+            group.unusual += _ATTEMPTS_ALONE
         else:
             group.tasks[failed_ms // MINUTE_MS] += 1
             group.attempts[failed_ms // MINUTE_MS] += max(1, attempts)
         self.work += _TASK_WORK
+        return group
+
+    def add_paused(self, task: Task, error: str, paused_ms: int) -> None:
+        key = Group(self._cause_of(error), task.spec.queue, task.spec.type, True, is_paused=True)
+        self._group(key, error).add(task, 1, paused_ms)
+
+    def _group(self, key: Group, error: str | None) -> Retrying:
+        group = self._groups.get(key)
+        if group is None:
+            group = self._groups[key] = Retrying(first_line(error))
         return group
 
     def _cause_of(self, error: str | None) -> Cause:
@@ -161,8 +175,15 @@ class _Counter:
         is_polling = is_snoozed or _task_polls(task, run)
         if not is_snoozed:
             failed_ms = view.as_wall_ms(event_history.newest_ms(timeline))
+            is_child = task.spec.is_child and run.attempts > 1
             group = self.add(
-                task, run.error, run.attempts, failed_ms, is_step=False, is_polling=is_polling
+                task,
+                run.error,
+                run.attempts,
+                failed_ms,
+                is_step=False,
+                is_polling=is_polling,
+                since_ms=_failing_since_ms(view, task, run) if is_child else None,
             )
             if group.count == 1:  # The oldest task comes first.
                 group.since_ms = _failing_since_ms(view, task, run)
@@ -183,7 +204,13 @@ class _Counter:
         )
         if attempts.has_counted:
             group = self.add(
-                task, error, attempts.failed, attempts.ended_ms, is_step=True, is_polling=is_polling
+                task,
+                error,
+                attempts.failed,
+                attempts.ended_ms,
+                is_step=True,
+                is_polling=is_polling,
+                since_ms=step.created_ms,
             )
             group.since_ms = min(group.since_ms or step.created_ms, step.created_ms)
         if task.has_key and keys.is_awaited(task):
@@ -221,6 +248,7 @@ def _failing_since_ms(view: Viewpoint, task: Task, run: TaskRun) -> int:
 def count(view: Viewpoint, groups: dict[Group, Retrying], problems: Problems, judge: Judge) -> Work:
     """Fill *groups*, and add the starts that workers have refused to *problems*."""
     counter = _Counter(view, groups, judge)
+    yield from _count_paused(view, counter, judge)
     yield from _count_tasks(view, counter)
     yield from _count_steps(view, counter)
     yield from _running_again(view, counter, judge)
@@ -239,6 +267,24 @@ def count(view: Viewpoint, groups: dict[Group, Retrying], problems: Problems, ju
                 subject = Subject(REFUSED_STARTS, *names[:2])
                 tally_of(problems, subject, Tally).count += row.refused_starts
         yield periods.work
+
+
+def _count_paused(view: Viewpoint, counter: _Counter, judge: Judge) -> Work:
+    """Each counts once, by its first pause. The ancestors that wait for it keep their keys too."""
+    judged: dict[Task, None] = {}
+    for task in sorted(view.state.tables.listing.paused, key=attrgetter("number")):
+        errors = pause_errors(view.state, task)  # It may have been resumed meanwhile.
+        counter.work = _TASK_WORK + len(errors)
+        if errors and view.sees(task.spec.queue):
+            error, paused_ms = errors[0]
+            counter.add_paused(task, error, paused_ms)
+            for holder in family.lineage(view.state, task):
+                if holder.has_key and holder not in judged and view.sees(holder.spec.queue):
+                    judged[holder] = None
+                    if keys.is_awaited(holder) and pauses.has_pause(holder):
+                        judge.add_paused_key(holder, paused_ms)
+                        counter.work += CHUNK
+        yield counter.work
 
 
 def _count_tasks(view: Viewpoint, counter: _Counter) -> Work:

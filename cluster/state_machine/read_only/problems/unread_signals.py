@@ -18,6 +18,7 @@ from quorate.cluster.state_machine.read_only.problems.census import (
     Work,
     tally_of,
 )
+from quorate.cluster.state_machine.records.pauses import has_pause
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.statistics.known_signals import KnownSignals
 from quorate.cluster.state_machine.workflows.steps import signal_reads
@@ -41,7 +42,7 @@ def count(view: Viewpoint, problems: Problems) -> Work:
     for page in [page for page in view.state.tables.listing.pages() if page.statuses[BLOCKED]]:
         signalled = [t for t in page.tasks if t.status is BLOCKED and _has_signals(t)]
         for task in signalled:
-            if view.sees(task.spec.queue):
+            if view.sees(task.spec.queue) and not has_pause(task):  # It may read them later.
                 _check(view, problems, task)
         yield len(page.tasks) // 2 + _TASK_WORK * len(signalled)
 

@@ -9,9 +9,10 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import ClassVar, Final, NamedTuple
 
-from quorate.cluster.state_machine import search_cache
+from quorate.cluster.state_machine import event_history, search_cache
 from quorate.cluster.state_machine.archive import blocks, rows
 from quorate.cluster.state_machine.archive.block_filter import BlockFilter
 from quorate.cluster.state_machine.archive.prefilter import Prefilter
@@ -20,6 +21,7 @@ from quorate.cluster.state_machine.archive.search import Search
 from quorate.cluster.state_machine.former_rules.former_error_filter import FormerErrorFilter
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
+from quorate.cluster.state_machine.records import pauses
 from quorate.cluster.state_machine.records.error_groups import CAUSE_FACTOR, Cause, cause_of
 from quorate.cluster.state_machine.records.error_patterns import (
     PATTERN_WORK,
@@ -27,7 +29,8 @@ from quorate.cluster.state_machine.records.error_patterns import (
     surcharge_of_pattern,
 )
 from quorate.cluster.state_machine.records.task_filter import ANY_TASK, TaskFilter
-from quorate.cluster.state_machine.records.tasks import Task, tenant_of
+from quorate.cluster.state_machine.records.task_index import SearchStep
+from quorate.cluster.state_machine.records.tasks import Task, TaskRun, tenant_of
 from quorate.cluster.state_machine.records.text_search import with_content
 from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, Scope, UsesQueue
@@ -74,7 +77,7 @@ class Shares(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ListCauses(Query[Shares]):
-    """The matching dead letters, by queue and cause."""
+    """The matching dead letters, by queue and cause. With `has_pause`, the paused tasks."""
 
     skips_lost_bodies: ClassVar[bool] = True
     filter: TaskFilter = ANY_TASK
@@ -94,7 +97,7 @@ def list_causes(state: State, query: ListCauses) -> Shares:
     """Take one step. A filter for content needs an ordinary search, whose result is not kept."""
     step, cursor = _Step(state, query), query.cursor
     if cursor is None:
-        cursor = state.newest_number + 1 if query.filter.reads_content else _start(state, query)
+        cursor = _start(state, query)
     next_cursor = step.search(cursor) if isinstance(cursor, int) else step.advance(cursor)
     shares = step.shares
     if query.sees is not None:
@@ -103,7 +106,22 @@ def list_causes(state: State, query: ListCauses) -> Shares:
     return Shares(shares, next_cursor, state.calendar_offset_ms)
 
 
-def _start(state: State, query: ListCauses) -> Cursor:
+def pause_errors(state: State, task: Task) -> list[tuple[str, int]]:
+    """The errors of the pauses of *task* itself, each with the wall time at which it paused."""
+    found = []
+    for pause, error in zip(pauses.pauses_of(task), pauses.errors_of(task), strict=True):
+        if (since_ms := pause.since_ms) is None:
+            cluster_ms = event_history.newest_ms((task.run or TaskRun()).timeline)
+            since_ms = cluster_ms + state.now.wall_ms - state.now.cluster_ms
+        found.append((error, since_ms))
+    return found
+
+
+def _start(state: State, query: ListCauses) -> Cursor | int:
+    if query.filter.has_pause:
+        return Cursor(sorted(state.tables.listing.paused, key=attrgetter("number")), ())
+    if query.filter.reads_content:
+        return state.newest_number + 1
     archive = state.of(Archive)
     if not query.of_children:
         return Cursor(list(state.tables.dead), [block.number for block in archive.dead])
@@ -172,12 +190,33 @@ class _Step:
         found: dict[Cause, list[Task]] = {}
         while done < len(tasks) and self._work < EXAMINED_MAX:
             chunk = tasks[done : done + _TASKS_AT_ONCE]
-            self._group(chunk, found)
+            if self._filter.has_pause:
+                self._add_paused(chunk)
+            else:
+                self._group(chunk, found)
             done += len(chunk)
         self.shares += _shares(found)
         if done >= len(tasks):
             done += self._add_blocks(numbers[done - len(tasks) :])
         return None if done == len(tasks) + len(numbers) else cursor._replace(done=done)
+
+    def _add_paused(self, tasks: Sequence[Task]) -> None:
+        """Add a share for each task that matches. It counts once, by the first error that does."""
+        criteria, wanted = self._filter._replace(status=None), self._filter.error
+        assert not isinstance(wanted, FormerErrorFilter), "only actions have such a filter"
+        self._work += len(tasks) * (1 + criteria.surcharge)
+        steps = (SearchStep(task.number, 0, task) for task in criteria.select(tasks))
+        for _, examined, task, surcharge in with_content(steps, criteria, self._state.read):
+            self._work += examined + surcharge
+            if task is None or (self._query.of_children and not task.spec.is_child):
+                continue
+            for error, ms in pause_errors(self._state, task):
+                self._work += CAUSE_FACTOR * PATTERN_WORK
+                cause, spec = cause_of(error), task.spec
+                if wanted is None or wanted.accepts(cause):
+                    last, tenants = (ms, task.id, first_line(error)), [tenant_of(task)]
+                    self.shares.append(Share(spec.queue, cause, last, [ms], [spec.type], tenants))
+                    break
 
     def _add_blocks(self, numbers: Sequence[int]) -> int:
         """Add the first blocks, up to one that has to be read. Return how many these are."""

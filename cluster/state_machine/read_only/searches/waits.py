@@ -24,8 +24,10 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.model import BLOCKED
 from quorate.cluster.state_machine.queries import EXAMINED_MAX, Query, Sees
 from quorate.cluster.state_machine.queue_patterns import matches
+from quorate.cluster.state_machine.read_only.searches.causes import pause_errors
 from quorate.cluster.state_machine.read_only.searches.waiting import blocked_on, blocked_until_ms
 from quorate.cluster.state_machine.records.error_patterns import pattern_of
+from quorate.cluster.state_machine.records.pauses import pauses_of
 from quorate.cluster.state_machine.records.steps import SUPERSEDED, Steps
 from quorate.cluster.state_machine.records.task_filter import TaskFilter
 from quorate.cluster.state_machine.records.tasks import Task
@@ -33,7 +35,7 @@ from quorate.cluster.state_machine.registry import answers
 from quorate.cluster.state_machine.scope import Hides, of_optional_queue
 from quorate.cluster.state_machine.state import State
 
-WaitKind = Literal["signal", "sleep", "child", "function", "dependency"]
+WaitKind = Literal["signal", "sleep", "child", "function", "dependency", "paused"]
 
 _WORK: Final = 10  # For each blocked task, relative to checking one task against a simple filter.
 _CHANGES_MAX: Final = 20  # How many of a task's newest steps may tell since when it waits.
@@ -49,7 +51,7 @@ _KINDS: Final[Mapping[StepKind, WaitKind]] = MappingProxyType(
 )
 
 # A type, the kind and the name of a step without its number ("" for a dependency), and a queue.
-_Key = tuple[str, StepKind, str, str]
+_Key = tuple[str, WaitKind, str, str]
 _Found = tuple[int, str, int | None]  # Since when a task waits, its id, and until when.
 
 
@@ -83,7 +85,7 @@ class Waits(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ListWaits(Query[Waits]):
-    """The blocked tasks in groups. Each task is in one, that of the first step that it awaits."""
+    """The blocked tasks in groups. Each is in one: that of its first paused or awaited step."""
 
     queue: str | None = None
     type: str | None = None
@@ -143,11 +145,18 @@ def _by_step(state: State, tasks: list[Task]) -> dict[_Key, list[_Found]]:
         name = names[0]
         if name.startswith(_DEADLINES):  # A timeout says less than the step that it limits.
             name = next((other for other in names if not other.startswith(_DEADLINES)), name)
-        if (step := steps.by_name.get(name)) is not None:
-            kind, since_ms = step.kind, step.created_ms
+        kind: WaitKind
+        if task in state.tables.listing.paused:
+            kind, name, since_ms = (
+                "paused",
+                pauses_of(task)[0].step,
+                pause_errors(state, task)[0][1],
+            )
+        elif (step := steps.by_name.get(name)) is not None:
+            kind, since_ms = _KINDS[step.kind], step.created_ms
         else:  # A wait for a signal is not saved.
             began_ms = run.started_at_ms if steps.restarts else task.run_at_ms
-            kind = _SIGNAL
+            kind = "signal"
             since_ms = _last_progress_ms(steps) or max(task.created.wall_ms, began_ms or 0)
         base = "" if name.startswith(DEPENDENCY_PREFIX) else (name.rpartition("#")[0] or name)
         key = task.spec.type, kind, base, task.spec.queue
@@ -156,8 +165,7 @@ def _by_step(state: State, tasks: list[Task]) -> dict[_Key, list[_Found]]:
 
 
 def _group_of(state: State, key: _Key, found: list[_Found], apart: tuple[str, ...]) -> WaitGroup:
-    type_, step_kind, base, queue = key
-    kind = _KINDS[step_kind] if base else "dependency"
+    type_, kind, base, queue = key
     name = base.removeprefix(SIGNAL_PREFIX)
     first_ms, task_id, _ = min(found)
     last_ms, _, _ = max(found)
@@ -165,7 +173,7 @@ def _group_of(state: State, key: _Key, found: list[_Found], apart: tuple[str, ..
     first_ms, last_ms = calendar.date_ms(state, first_ms), calendar.date_ms(state, last_ms)
     return WaitGroup(
         type=type_,
-        kind=kind,
+        kind=kind if base else "dependency",
         pattern=pattern_of(name),
         step=name,
         tasks=len(found),
