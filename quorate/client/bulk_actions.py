@@ -27,7 +27,7 @@ class BulkActions(Tasks):
     """Operations on many tasks."""
 
     async def resume_tasks(self, **filters: Unpack[ResumeFilters]) -> str:
-        """Start resuming the failed tasks and children that match. Returns the operation's id.
+        """Start resuming the failed and paused tasks that match. Returns the operation's id.
 
         The operation leaves out the workflows that have compensated, and counts them in
         `compensated`. With *from_step*, it takes only those. Of a schedule that allows no overlap,

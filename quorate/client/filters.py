@@ -46,6 +46,7 @@ class FailureFilters(TypedDict, total=False):
     error_group: str  # As `error_groups` returns it, or a whole error message.
     error_variant: str  # A step, a status code or a name, as `error_groups` returns it.
     arguments: Mapping[str, object]  # Fields that the data must have, such as {"order_id": 4711}.
+    paused: Literal[True]  # Tasks that are paused, or wait for a paused step or descendant.
 
 
 class TaskFilters(FailureFilters, total=False):
@@ -94,6 +95,7 @@ class ResumeOptions(TypedDict, total=False):
     results: Mapping[str, Any]  # By id: give these steps their results.
     past: Sequence[str]  # By id: the completed compensations that undid nothing.
     accept: Sequence[str]  # The steps whose changed inputs are accepted.
+    fail: Sequence[str]  # By id: the paused steps whose failures the handler gets.
 
 
 class ResumeFilters(PacedFilters, ResumeOptions, total=False):
@@ -136,7 +138,7 @@ def resume_fields(options: Mapping[str, Any]) -> dict[str, object]:
     """Return the options and filters of a resume as fields of a request body."""
     flags = {name: options.get(name) or None for name in ("alone", "overtaken", "from_start")}
     fields = as_fields(without_none({**options, **flags}))
-    for name in ("past", "accept"):
+    for name in ("past", "accept", "fail"):
         names: Any = fields.pop(name, ())
         fields |= {name: [names] if isinstance(names, str) else list(names)} if names else {}
     if results := cast("Mapping[str, Any]", fields.pop("results", None)):
@@ -152,7 +154,7 @@ def resume_fields(options: Mapping[str, Any]) -> dict[str, object]:
 def preview_fields(options: Mapping[str, Any]) -> dict[str, object]:
     """Return the options of a resume by id as the query of its preview, which has no results."""
     fields: dict[str, Any] = resume_fields(options)
-    settled = fields.keys() & {"results", "past", "accept"}
+    settled = fields.keys() & {"results", "past", "accept", "fail"}
     return fields | {name: json.dumps(list(fields[name])) for name in settled}
 
 

@@ -16,6 +16,7 @@ from quorate.client.defaults import on_wait_of_test
 from quorate.client.errors import NO_RESULTS, TaskEnded, readable
 from quorate.client.filters import ResumeOptions
 from quorate.client.following import FINAL, OnGap, OnRestart, OnRewind, Page, changes, output_pages
+from quorate.client.pauses import describe_pause
 from quorate.client.signals import Signal
 from quorate.conversion.annotations import Annotation, Misfit
 from quorate.conversion.encryption.envelopes import decrypt, opened
@@ -450,7 +451,7 @@ class Handle(Generic[R]):
         return await self._client.cancel(self.id, force=force)
 
     async def resume(self, **options: Unpack[ResumeOptions]) -> types.RetriedTask:
-        """Continue the failed task, as `Client.resume` does. Returns the task.
+        """Continue the failed or paused task, as `Client.resume` does. Returns the task.
 
         Args:
             **options: those of `Client.resume`.
@@ -521,7 +522,7 @@ def _result_of_step(step: types.Step, returns: ResultType) -> Any:
 
 def _why_waiting(task: types.Task) -> str:
     """Return ": " and the reason why the task has not ended, or "" if the reason is unknown."""
-    why = task["waiting_detail"]
+    why = describe_pause(task) or task["waiting_detail"]
     if task["status"] == "retrying" and not why:
         why = f"its last attempt failed, and it will be retried: {task['error']}"
     if why and task["waiting_for"] == "worker" and task["type"].startswith("__main__."):
@@ -533,7 +534,7 @@ def _why_waiting(task: types.Task) -> str:
 
 def warn_if_stuck(task: types.Task) -> bool:
     """If the task could wait forever, log why it waits and return True."""
-    if task["waiting_for"] not in _STUCK:
+    if task["waiting_for"] not in _STUCK and "paused" not in task:
         return False
     log.warning("still waiting for the result of task %s%s", task["id"], _why_waiting(task))
     return True

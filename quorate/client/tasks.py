@@ -111,6 +111,8 @@ class Tasks(Calls):
     ) -> types.ErrorGroups:
         """Return failed tasks in groups by error, each with its variants, types and tenants.
 
+        With `paused=True`, it groups the paused tasks instead. Otherwise `paused` counts those.
+
         Args:
             sort: the largest group first, the one that began last, or the one that occurred last.
             limit: the most groups to return, up to 1,000. `others` counts the tasks of the rest.
@@ -188,8 +190,9 @@ class Tasks(Calls):
         results: Mapping[str, Any] | None = None,
         past: Sequence[str] = (),
         accept: Sequence[str] = (),
+        fail: Sequence[str] = (),
     ) -> types.RetriedTask:
-        """Continue a failed, cancelled or expired task. Returns the task.
+        """Continue a failed, cancelled, expired or paused task. Returns the task.
 
         A task keeps its checkpoint, steps their keys, and children their ids. No completed step
         runs again, and a workflow that somebody has cancelled only finishes its cancellation.
@@ -209,6 +212,8 @@ class Tasks(Calls):
                 an encryption key encrypts them.
             past: go on past these completed compensations, which have undone nothing.
             accept: let the replay give these steps other inputs than they were saved with.
+            fail: let these paused steps fail with their last errors. The handler may then undo the
+                earlier steps.
 
         Raises:
             RequestRefused: the task cannot be resumed in this way (`not_retryable`).
@@ -217,7 +222,7 @@ class Tasks(Calls):
             ValueError: *keep_keys* is false without *from_step*.
         """
         options = {"from_step": from_step, "keep_keys": keep_keys, "signals": signals}
-        settled = {"results": results, "past": past, "accept": accept}
+        settled = {"results": results, "past": past, "accept": accept, "fail": fail}
         flags = {"alone": alone, "overtaken": overtaken, "from_start": from_start}
         fields = resume_fields({**options, **settled, **flags})
         return await self.call("resume", {"id": task_id, **fields})

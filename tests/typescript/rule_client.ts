@@ -29,6 +29,7 @@ const CALLS: Record<string, (typeOrQueue: string, id: string) => Promise<unknown
 			results: { charge: { id: "ch_1" } },
 			past: ["flag"],
 			accept: ["charge"],
+			fail: ["ship"],
 		}),
 	again: (type, id) => client.handle(type, id).resume({ overtaken: true, from_start: true }),
 	retry: (type, id) => client.handle(type, id).retry(),

@@ -38,7 +38,11 @@ CALLS = {
     "cancel": lambda client, _, task_id: client.handle(task_id).cancel()["status"],
     "resume": lambda client, _, task_id: client.handle(task_id).resume()["status"],
     "settle": lambda client, _, task_id: client.handle(task_id).resume(
-        from_step="charge", results={"charge": {"id": "ch_1"}}, past=["flag"], accept=["charge"]
+        from_step="charge",
+        results={"charge": {"id": "ch_1"}},
+        past=["flag"],
+        accept=["charge"],
+        fail=["ship"],
     ),
     "again": lambda client, _, task_id: client.handle(task_id).resume(
         overtaken=True, from_start=True

@@ -66,6 +66,8 @@ export interface ResumeOptions extends Abortable {
 	past?: string[];
 	/** Let the replay give these steps other inputs than they were saved with. */
 	accept?: string[];
+	/** Let these paused steps fail with their last errors. The handler may then undo earlier steps. */
+	fail?: string[];
 }
 
 export interface StepOptions extends Abortable {
@@ -93,7 +95,7 @@ interface OutputPage {
 const WAIT_SECONDS = 5;
 const RESUME_OPTIONS = [
 	...(["from", "keep_keys", "signals", "alone", "overtaken", "from_start"] as const),
-	...(["results", "past", "accept", "signal"] as const),
+	...(["results", "past", "accept", "fail", "signal"] as const),
 ];
 const NO_RESULTS: Partial<Record<Status, typeof TaskFailed>> = {
 	failed: TaskFailed,
@@ -234,13 +236,13 @@ export class Handle<T extends TaskTypes = AnyTask> {
 	}
 
 	/**
-	 * Continue a failed, cancelled or expired task, and return its status. Steps keep their keys,
-	 * and children their ids. A workflow that somebody has cancelled needs `from`.
+	 * Continue a failed, cancelled, expired or paused task, and return its status. Steps keep their
+	 * keys, and children their ids. A workflow that somebody has cancelled needs `from`.
 	 */
 	async resume(options: ResumeOptions = {}): Promise<Status> {
 		const { signal, ...given } = only(options, ...RESUME_OPTIONS);
 		const members = plain(given, "options") as Members;
-		const { from, keep_keys, signals, alone, results, past, accept } = members;
+		const { from, keep_keys, signals, alone, results, past, accept, fail } = members;
 		if (keep_keys === false && from == null) {
 			throw new TypeError("`keep_keys: false` needs `from`, the first step that gets a new key");
 		}
@@ -253,6 +255,7 @@ export class Handle<T extends TaskTypes = AnyTask> {
 		if (results != null) body.results = await this.#type.givenResults(results);
 		if (past != null) body.past = past;
 		if (accept != null) body.accept = accept;
+		if (fail != null) body.fail = fail;
 		await this.#confirmType(signal);
 		return (await this.#call<Task>("resume", body, { signal })).status;
 	}

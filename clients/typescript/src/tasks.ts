@@ -141,6 +141,8 @@ export interface Task<Progress = unknown> {
 	finished_at: string | null;
 	/** Why the task does not run yet. */
 	waiting_detail: string | null;
+	/** The first paused step, of this task or of a descendant. `workflow_id` has that step. */
+	paused?: { task_id: string; workflow_id: string; step: string; error: string };
 	/** Likely mistakes in its arguments, steps or limits. */
 	warnings?: string[];
 	/** The page `/docs` of each node lists the other fields. */

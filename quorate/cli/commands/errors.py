@@ -25,6 +25,7 @@ from quorate.runtime.terminal import echo
 
 COLUMNS = ("count", "variant", "types", "tenants", "first_at", "last_at", "last_task_id", "group")
 DROP_FIRST = ("last_task_id", "first_at")
+_IF_PAUSED = "`quorate task ID` shows how to give a paused step its result, or to let it fail."
 _IF_OWING = (
     "If a child has failed in a compensation, and its parent has gone on, finish that with:"
     " quorate resume ID --alone"
@@ -49,12 +50,20 @@ async def list_errors(
     """Group dead letters by their error, with a row for each step, status code or name in it.
 
     A second table has the failed children of workflows that are unfinished or have failed, and
-    those that owe a compensation. With --json, only --children lists those.
+    those that owe a compensation. A third has the paused workflows and children. With --json, only
+    --children and --paused list those.
     """
     read = partial(client.error_groups, **options, **filters)
     replies = [await read(children=children)]
-    _print_groups(replies[0], wants_json=wants_json)
+    paused = replies[0].get("paused")
+    if replies[0]["groups"] or not paused:
+        _print_groups(replies[0], wants_json=wants_json)
     if wants_json:
+        if paused:
+            echo(f"quorate: --paused lists the tasks that are paused: {paused:,}", err=True)
+        return 0
+    if "paused" in filters:
+        _advise_paused(replies[0], filters, children=children)
         return 0
     if not children:
         replies.append(await read(children=True))
@@ -67,7 +76,19 @@ async def list_errors(
         echo(IF_COMPENSATED, err=True)
     if replies[-1]["groups"]:  # These are the children.
         echo(_IF_OWING, err=True)
+    if paused:
+        reply = await read(children=children, paused=True)
+        echo(*[""] * any(each["groups"] for each in replies), "Paused, and waiting for a resume:")
+        _print_groups(reply, wants_json=False)
+        _advise_paused(reply, filters, children=children)
     return 0
+
+
+def _advise_paused(reply: types.ErrorGroups, filters: dict[str, Any], *, children: bool) -> None:
+    if reply["groups"]:
+        words = as_arguments({**filters, "paused": True, **_selection([reply])})
+        words += ["--children"] * children
+        echo("", _IF_PAUSED, f"When you have fixed the cause: {advised_resume(*words)}", err=True)
 
 
 def _selection(replies: list[types.ErrorGroups]) -> dict[str, str]:

@@ -54,6 +54,11 @@ _OPTIONS = (
     ),
     click.option("--parent", cls=Filter, metavar="ID", help="Only the children of this task."),
     click.option(
+        "--paused",
+        is_flag=True,
+        help="Only tasks that are paused, or that wait for a paused step or descendant.",
+    ),
+    click.option(
         "--meta",
         metavar="NAME=VALUE",
         multiple=True,
@@ -137,6 +142,7 @@ def filter_options(
         def with_filters(**arguments: Any) -> int:
             filters = {name: arguments.pop(name, None) for name in _NAMES}
             filters |= {name: _parse_pairs(flag, filters[name]) for name, flag in _PAIRS.items()}
+            filters["paused"] = arguments.pop("paused") or None
             arguments["filters"] = without_none(filters)
             return command(**arguments)
 
@@ -151,7 +157,8 @@ def as_arguments(filters: Mapping[str, Any]) -> list[str]:
     pairs = [(name, value) for name, value in filters.items() if name not in _PAIRS]
     for field, flag in _PAIRS.items():
         pairs += [(flag, f"{name}={value}") for name, value in filters.get(field, {}).items()]
-    return [word for name, value in pairs for word in (f"--{name.replace('_', '-')}", value)]
+    words = [word for name, value in pairs for word in (f"--{name.replace('_', '-')}", value)]
+    return [word for word in words if word is not True]  # A flag has no value.
 
 
 def advised_resume(*words: str) -> str:

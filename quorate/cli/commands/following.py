@@ -7,6 +7,7 @@ import click
 from quorate.cli.commands.calls import with_client
 from quorate.cli.commands.options import client_options
 from quorate.cli.commands.output import as_json
+from quorate.cli.commands.waiting import reporting_pauses
 from quorate.client.client import Client
 from quorate.runtime.terminal import echo, echo_text
 
@@ -39,6 +40,10 @@ def follow_output(
         echo(f"quorate: {message}", err=True)
 
     async def work(client: Client) -> int:
+        async with reporting_pauses(client, task_id, warn):
+            return await follow(client)
+
+    async def follow(client: Client) -> int:
         nonlocal is_line_open
         async for value in client.handle(task_id).output(
             on_restart=lambda: warn("the task runs again; what follows replaces the output above"),

@@ -37,7 +37,7 @@ from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
 _FLAGS = ("children", "overtaken", "alone", "from_start")
-_OPTIONS = ("from_step", "signals", "group", *_FLAGS, "results", "past", "accept")
+_OPTIONS = ("from_step", "signals", "group", *_FLAGS, "results", "past", "accept", "fail")
 _OTHER_VERBS = {"retrying": "run-now", "completed": "copy"}
 _CHILD_COLUMNS = ("id", "type", "status", "action", "step")
 _CHILDREN_MAX = 20
@@ -56,7 +56,7 @@ _WHICH_STEP = (
 )
 
 
-@click.command(short_help="Continue failed tasks, workflows and their children.")
+@click.command(short_help="Continue failed or paused tasks and workflows.")
 @ids_argument
 @click.option(
     "--from",
@@ -109,12 +109,15 @@ _WHICH_STEP = (
 @wait_option
 @client_options
 def resume(*, task_ids: tuple[str, ...], url: str, patience: float, **options: Any) -> int:
-    """Continue the tasks with the given IDs, or all failed tasks that match the filters.
+    """Continue the tasks with the given IDs, or all failed and paused tasks that match.
 
     Failed steps and children run again with their old step keys, and so do the tasks that the
     failure has cancelled. No completed step runs again, and a task goes on from its checkpoint. A
     workflow that somebody has cancelled only finishes its cancellation, unless you give its ID and
     --from. A task that a later task of its ordering key has overtaken needs --overtaken.
+
+    A paused step gets all its attempts again, also in a descendant, unless you give --result or
+    --fail.
 
     Filters leave out the workflows that have compensated, and the tasks with max_attempts=1 that
     were cut off after their start. They take cancelled or expired tasks only with --status. Of a
@@ -252,6 +255,8 @@ class _Resume:
         self, selection: list[str], group: types.ResumeGroup, *, is_refused: bool
     ) -> Iterator[str]:
         """Yield other commands that repair *group*. Only the user knows which step was undone."""
+        if group.get("paused"):  # It has not ended, so it cannot go forward or start over.
+            return
         to = "To DROP THE CANCEL and" if group["cancelled"] else "To"
         words = [*selection, *self._flags]
         if self._selection:  # The tasks were chosen by filters, not by ids.
@@ -279,7 +284,7 @@ class _Resume:
 
 def _waiting_run_lines(runs: types.WaitingRuns) -> Iterator[str]:
     more = ", …" if runs["count"] > len(runs["tasks"]) else ""
-    yield f"The schedule {runs['schedule']} allows no overlap, so these failed runs are left out:"
+    yield f"The schedule {runs['schedule']} allows no overlap, so these runs are left out:"
     yield f"  {', '.join(runs['tasks'])}{more}"
     yield "Repeat this command each time that its run has ended. A resume by id starts one at once."
 
@@ -287,6 +292,7 @@ def _waiting_run_lines(runs: types.WaitingRuns) -> Iterator[str]:
 def _group_lines(group: types.ResumeGroup) -> Iterator[str]:
     count, example = group["count"], group["example"]
     which = example if count == 1 else f"{count:,} tasks, such as {example}"
+    which += " (paused)" if group.get("paused") else ""
     yield f"{group['type']}: {which}" + ("" if group["resumed"] else " (left out)")
     rows = _rows(group)
     width = max(map(len, rows), default=0) + 1
@@ -300,6 +306,7 @@ def _rows(group: types.ResumeGroup) -> dict[str, list[str]]:
     rows = {
         "cause": group["causes"],
         "get their results": group.get("given", []),
+        "fail": group.get("failed", []),
         "go past": group.get("passed", []),
         "accept other inputs": group.get("accepted", []),
         "run again": group["again"],

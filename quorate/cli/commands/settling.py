@@ -49,15 +49,24 @@ _accept_option = click.option(
     help="Let the replay give this step other inputs than it was saved with. With filters, the "
     "step must have completed.",
 )
+_fail_option = click.option(
+    "--fail",
+    multiple=True,
+    metavar="STEP",
+    help="Let this paused step fail with its last error. The handler gets the failure, and may "
+    "undo the earlier steps.",
+)
 
 
 def options(command: F) -> F:
-    """Add `--result`, `--past` and `--accept`. Each can be repeated."""
-    return _result_option(_past_option(_accept_option(command)))
+    """Add `--result`, `--fail`, `--past` and `--accept`. Each can be repeated."""
+    return _result_option(_fail_option(_past_option(_accept_option(command))))
 
 
 def check_usage(task_ids: tuple[str, ...], given: dict[str, Any]) -> None:
     """Raise `click.UsageError` if these options do not fit the others."""
+    if given["fail"] and (len(task_ids) != 1 or given["from_step"] is not None):
+        raise click.UsageError("--fail requires the ID of one workflow, and no --from")
     if (given["results"] or given["past"]) and len(task_ids) != 1:
         raise click.UsageError("--result and --past require the ID of one workflow")
     if (given["results"] or given["past"] or given["accept"]) and not given["keep_keys"]:

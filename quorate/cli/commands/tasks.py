@@ -28,7 +28,7 @@ from quorate.cli.commands.output import (
     print_object,
     print_table,
 )
-from quorate.cli.commands.waiting import wait_for_end, wait_options
+from quorate.cli.commands.waiting import print_pause, wait_for_end, wait_options
 from quorate.cli.commands.workflows import print_steps, print_tree
 from quorate.client.client import Client
 from quorate.client.errors import RequestRefused
@@ -125,6 +125,7 @@ async def _show(
         else:
             _print_task(task)
             _print_logs(logs)
+            print_pause(task)
 
 
 def _print_events(timeline: types.Timeline, *, wants_json: bool) -> None:
@@ -188,6 +189,12 @@ def _print_task(task: Row) -> None:
         )
 
 
+def _as_row(task: types.Task) -> Row:
+    if (pause := task.get("paused")) is None:
+        return task
+    return {**task, "status": f"{task['status']} (paused)", "error": pause["error"]}
+
+
 @click.command("tasks")
 @filter_options()
 @click.option(
@@ -214,6 +221,7 @@ def list_tasks(
             limit=limit,
             columns=COLUMNS,
             drop_first=DROP_FIRST,
+            as_row=_as_row,
             wants_json=wants_json,
         )
         return 0

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 import click
 
+from quorate.base.errors import QuorateError
 from quorate.cli.commands.options import SECONDS_MAX, F, Number, combine, option
 from quorate.client.client import Client
+from quorate.client.pauses import describe_pause, pause_advice
 from quorate.protocol import types
 from quorate.runtime.terminal import echo
 
@@ -48,13 +50,46 @@ async def wait_for_end(client: Client, task_id: str, *, timeout: float | None) -
                 task = await client.task(task_id, wait=min(wait, left))
                 if task["status"] in FINAL:
                     return task
-                previous, reason = reason, await _reason(client, task)
+                previous, reason = reason, describe_pause(task) or await _reason(client, task)
                 if left <= wait:
                     break
-                if reason != previous:
+                if reason != previous and "paused" in task:
+                    print_pause(task)
+                    echo(f"quorate: still waiting for task {task_id}", err=True)
+                elif reason != previous:
                     echo(f"quorate: {reason}; still waiting for task {task_id}", err=True)
                 wait = NEXT_SECONDS
     raise click.ClickException(f"task {task_id} has not ended after {timeout} seconds: {reason}")
+
+
+def print_pause(task: types.Task) -> None:
+    """If *task* has a pause, print its error and the commands that end it."""
+    for line in pause_advice(task):
+        echo(f"quorate: {line}", err=True)
+
+
+@contextlib.asynccontextmanager
+async def reporting_pauses(
+    client: Client, task_id: str, warn: Callable[[str], None]
+) -> AsyncIterator[None]:
+    """While the block waits for something else, call *warn* for each new pause of the task."""
+
+    async def watch() -> None:
+        text = None
+        await asyncio.sleep(FIRST_SECONDS)
+        while True:
+            with contextlib.suppress(QuorateError):  # The block reports its own errors.
+                previous, text = text, describe_pause(await client.call("task", {"id": task_id}))
+                if text and text != previous:
+                    warn(text)
+            await asyncio.sleep(NEXT_SECONDS)
+
+    watcher = asyncio.create_task(watch())
+    try:
+        yield
+    finally:
+        watcher.cancel()
+        await asyncio.wait([watcher])
 
 
 async def _reason(client: Client, task: types.Task) -> str:

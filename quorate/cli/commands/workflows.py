@@ -15,6 +15,7 @@ from quorate.cli.commands.options import SECONDS_MAX, Number, client_options, js
 from quorate.cli.commands.output import Row, as_json, print_table, truncated
 from quorate.cli.commands.repeats import Filter
 from quorate.cli.commands.task_flags import chosen_options, flags_except
+from quorate.cli.commands.waiting import print_pause, reporting_pauses
 from quorate.client.calls import PAGE_LIMIT
 from quorate.client.client import Client
 from quorate.client.failover import Object
@@ -73,7 +74,8 @@ async def await_step(
     Example: quorate step ID payment-url
     """
     try:
-        echo(as_json(await client.handle(task_id).step(name, timeout=wait_timeout)))
+        async with reporting_pauses(client, task_id, lambda why: echo(f"quorate: {why}", err=True)):
+            echo(as_json(await client.handle(task_id).step(name, timeout=wait_timeout)))
     except (TimeoutError, TypeError) as error:
         raise click.ClickException(str(error)) from None
     return 0
@@ -187,6 +189,7 @@ async def print_steps(client: Client, task: types.Task, *, wants_json: bool) -> 
         echo(f"quorate: {task['waiting_detail']}", err=True)
     for text in task["warnings"]:
         echo(f"quorate: warning: {text}", err=True)
+    print_pause(task)
 
 
 async def print_tree(client: Client, task: types.Task, *, wants_json: bool) -> None:
@@ -196,6 +199,8 @@ async def print_tree(client: Client, task: types.Task, *, wants_json: bool) -> N
     if not wants_json:
         rows = [row | {"step": _branch_of(row), "detail": _detail_of(row)} for row in rows]
     print_table(rows, TREE_COLUMNS, drop_first=("detail", "type"), wants_json=wants_json)
+    if not wants_json:
+        print_pause(task)
 
 
 async def _steps_of(client: Client, task: types.Task) -> list[types.Step]:
@@ -238,6 +243,8 @@ def _detail_of(row: Row) -> str:
         text = "" if row["result"] is None else as_json(row["result"])
     else:
         text = row.get("waiting_detail") or row["error"] or ""
+    if row.get("paused") is True:  # A task has an object there, and says so in `waiting_detail`.
+        text = f"paused after {text}"
     if row.get("until"):
         text = f"attempt {row.get('failed_attempts', 0) + 1} at {row['until']}, after {text}"
     return truncated(text, DETAIL_CHARACTERS_MAX)
