@@ -134,7 +134,7 @@ export class Live {
 
 // An `EventSource` needs a listener for each kind of event.
 const KINDS = `
-  submitted ready leased released retrying snoozed progress output cancel_requested blocked step woken restarted scheduled
+  submitted ready leased released retrying snoozed progress output cancel_requested blocked step woken paused restarted scheduled
   completed failed cancelled expired removed queue_paused queue_resumed
   queue_changed limit_changed limit_deleted limit_paused limit_resumed owners_changed cluster_changed
   schedule_changed schedule_deleted schedule_paused schedule_resumed schedule_missed schedule_skipped

@@ -18,6 +18,7 @@ const SIGNS = {
 	retrying: ["again", "warn"],
 	completed: ["check", "good"],
 	unread: ["dots", "warn"],
+	paused: ["pause", "warn"],
 	failed: ["cross", "bad"],
 	cancelled: ["slash", "quiet"],
 	expired: ["minus", "warn"],

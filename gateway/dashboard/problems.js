@@ -60,6 +60,7 @@ export function problemCard(problem) {
 	const { kind, level, summary, subject, error, filters, since, task_id: id } = problem;
 	const colour = COLOURS[level];
 	const isIncident = kind === "failing_tasks";
+	const verb = problem.paused === problem.count ? "paused" : "failed";
 	const isLong = TWO_LINES.has(kind);
 	const tail = isLong ? "" : `: ${brief(subject, 200)}`;
 	const title = isIncident ? error || "no reason given" : `${summary}${tail}.`;
@@ -76,7 +77,8 @@ export function problemCard(problem) {
 		h(
 			"div",
 			p(h("b", { class: isIncident && "error-title" }, rowLink(path, title, query))),
-			isIncident && p(`${sentence(summary)} The first failed `, age(since), "."),
+			isIncident && p(`${sentence(summary)} The first ${verb} `, age(since), "."),
+			problem.paused > 0 && p(code("Fix the cause, and use Repair or `quorate resume --paused`.")),
 			isLong &&
 				p(brief(subject, 600), problem.key && [": ", h("code", brief(problem.key, 80))], "."),
 			!isIncident && error && p("The error: ", h("code", brief(error, 200)), "."),
@@ -106,7 +108,10 @@ const signalNames = ({ signal, awaited_signal: awaited }) =>
 	p("Got the signal ", h("code", signal), ", but waits for ", h("code", awaited), ".");
 
 const statusLinks = (filters) =>
-	filters.flatMap((filter) => [link(["tasks"], STATUSES[filter.status], filter), " · "]);
+	filters.flatMap((filter) => [
+		link(["tasks"], filter.paused ? "Paused tasks" : STATUSES[filter.status], filter),
+		" · ",
+	]);
 
 function ageAndAdvice({ kind, since, advice }) {
 	const label = kind === "backlog" ? "The oldest became due " : "It began ";
@@ -146,7 +151,7 @@ function targetOf({ kind, filters: [filter], task_id: id }) {
 /** The requests that repair an incident. */
 function requestsOf({ filters, queues }) {
 	return filters.flatMap((filter) => {
-		const path = filter.status === "failed" ? "tasks/resume" : "tasks/run-now";
+		const path = filter.paused || filter.status === "failed" ? "tasks/resume" : "tasks/run-now";
 		// A user who may change only some queues needs a request for each.
 		const targets = may("operate") ? [filter.queue] : queues.filter((name) => may("operate", name));
 		return targets.map((queue) => ({ path, body: { ...filter, queue } }));
@@ -174,11 +179,12 @@ async function repair(problem) {
 	const cutOff = total("cut_off", "tasks/resume");
 	const dependants = new Set(previews.flatMap((request) => request.dependants ?? []));
 	const notes = new Set(previews.map(({ warning }) => warning));
+	const which = problem.paused ? "" : "failed ";
 	const lines = [
 		due &&
 			`${counted(due, "task ends its backoff, and tries", "tasks end their backoff, and try")} again.`,
 		resumed &&
-			`${counted(resumed, "failed task runs", "failed tasks run")} again. Workflows keep their completed steps and their step keys.`,
+			`${counted(resumed, `${which}task runs`, `${which}tasks run`)} again. Workflows keep their completed steps and their step keys.`,
 		undone &&
 			`${counted(undone, "workflow has compensated, and is", "workflows have compensated, and are")} left out. To start them over, use Resume under Failures.`,
 		skipped && `${counted(skipped, "task")} cannot go on.`,

@@ -18,13 +18,14 @@ const OUTCOMES = {
 };
 
 /** A preview takes only the names of the steps that are settled, as lists in JSON. */
-export function previewOf(id, { results, past, accept, ...options } = {}) {
+export function previewOf(id, { results, past, accept, fail, ...options } = {}) {
 	const listed = (names) => (names ? JSON.stringify(names) : null);
 	return get(`tasks/${part(id)}/resume-preview`, {
 		...options,
 		results: listed(results && Object.keys(results)),
 		past: listed(past),
 		accept: listed(accept),
+		fail: listed(fail),
 	});
 }
 
@@ -82,7 +83,7 @@ export async function confirmResume(preview, scope, options = {}) {
 		detail: [scope.about, describe(plan, options, scope, offer)],
 		fields: scope.isPaced && plan.matching > 1 ? [PACE] : [],
 		verb: plan.matching ? action : null,
-		isDangerous: Boolean(options.from || options.alone || options.past || options.results),
+		isDangerous: ["from", "alone", "past", "results", "fail"].some((name) => options[name]),
 	});
 	if (!chosen) return values && { ...options, ...paceIn(values) };
 	const more = await chosen();
@@ -120,7 +121,7 @@ const describe = (plan, options, { isMany, hasCheckpoint }, offer) => [
 	],
 	plan.waiting_runs?.map(({ schedule, count }) =>
 		paragraph(
-			`The schedule ${schedule} allows no overlap. For its ${counted(count, "other failed run")}, resume again each time that a run has ended.`,
+			`The schedule ${schedule} allows no overlap. For its ${counted(count, "other run")}, resume again each time that a run has ended.`,
 		),
 	),
 	plan.refusal && mayRunAlone(plan.refusal) && offer("Run it alone…", () => ({ alone: true })),
@@ -133,7 +134,7 @@ const describe = (plan, options, { isMany, hasCheckpoint }, offer) => [
  */
 function otherWays(entry, isMany, offer, { results, accept, past }) {
 	const { group, forward_from: step, unfinished_compensations: unfinished } = entry;
-	if (isMany && !group) return null;
+	if (entry.paused || (isMany && !group)) return null;
 	const selection = isMany && { group };
 	const mayFinish = entry.past_to_finish?.length > 0;
 	const mustFinish = unfinished.length > 0 && !mayFinish;
@@ -223,6 +224,7 @@ const listsOf = (group, isMany) =>
 		group.resumed
 			? [
 					line("Get their results", group.given),
+					line("Fail", group.failed),
 					line("Go past", group.passed),
 					line("Accept other inputs", group.accepted),
 					line("Run again", group.again),

@@ -63,8 +63,8 @@ export function childrenPart(tree, children) {
 /** A child that is gone or hidden has only its id. One resumed alone is newer than its step. */
 function rowOf({ step, task }, mayResume) {
 	const name = brief(step.name, 40);
-	const error =
-		task.status !== "completed" && h("span.bad", brief(task.error ?? step.error ?? "", 200));
+	const text = task.paused?.error ?? task.error ?? step.error ?? "";
+	const error = task.status !== "completed" && h("span.bad", brief(text, 200));
 	return {
 		key: step.name,
 		cells: [
@@ -72,8 +72,8 @@ function rowOf({ step, task }, mayResume) {
 				task.type ? link(["tasks", task.id], name) : name,
 				task.tenant && h("span.quiet", ` ${brief(task.tenant, 30)}`),
 			],
-			status(task.status ?? step.status),
-			task.waiting_detail ? waitOf(task) : error || "It was resumed alone.",
+			status(task.paused ? "paused" : (task.status ?? step.status)),
+			task.waiting_detail && !task.paused ? waitOf(task) : error || "It was resumed alone.",
 			mayResume &&
 				canResume(task) &&
 				rowButton("Resume", `the child ${name}`, () => resume(task), { queue: task.queue }),

@@ -9,6 +9,7 @@ import { changeAll } from "../many.js";
 import { link, none, rowButton, rowLink, table } from "../parts.js";
 
 const NO_VARIANT = "-";
+const pathOf = (filter) => [filter.paused ? "tasks" : "failures"];
 
 export const readErrors = (query) => read("tasks/errors", query, SEARCH_MS);
 
@@ -54,7 +55,7 @@ function rowsOf(group, filter, ofChildren) {
 	const more = count - variants.length;
 	const note =
 		counted(count, "variant") + (more ? `, of which ${number(more)} are not listed` : "");
-	const label = [rowLink(["failures"], name, whole), h("div.detail", note)];
+	const label = [rowLink(pathOf(whole), name, whole), h("div.detail", note)];
 	return [{ key: name, cells: [...cells(group, label, whole), ""] }, ...rows];
 }
 
@@ -68,7 +69,9 @@ function labelOf(
 	const error = count === 1 ? example : group;
 	const text = group === null ? variantName : error || "no reason given";
 	return [
-		count === 1 ? rowLink(["tasks", id], text) : rowLink(["failures"], text, variantFilter),
+		count === 1
+			? rowLink(["tasks", id], text)
+			: rowLink(pathOf(variantFilter), text, variantFilter),
 		example && example !== text && h("div.detail", "last: ", link(["tasks", id], example)),
 	];
 }
@@ -88,7 +91,7 @@ function topName(largest, count, field, filter) {
 	if (!count) return none();
 	const title = largest.map((entry) => `${entry.name}: ${number(entry.count)}`).join("\n");
 	return [
-		link(["failures"], largest[0].name, { ...filter, [field]: largest[0].name }),
+		link(pathOf(filter), largest[0].name, { ...filter, [field]: largest[0].name }),
 		count > 1 &&
 			h(
 				"div.detail",
@@ -102,12 +105,12 @@ function actions(variant, variantFilter, ofChildren) {
 	const types =
 		variant.type_count > 1 ? counted(variant.type_count, "type") : variant.types[0].name;
 	const name = `${types}: ${brief(variant.last_error, 60)}`;
-	const filter = { ...variantFilter, status: "failed" };
+	const filter = variantFilter.paused ? variantFilter : { ...variantFilter, status: "failed" };
 	const remove = () => changeAll("delete", { ...filter, children: false });
 	return (
 		mayInGroup("operate", variant) && [
 			rowButton("Resume", name, () => changeAll("resume", filter), { queue: SOME }),
-			!ofChildren && rowButton("Delete", name, remove, { queue: SOME }),
+			!ofChildren && !filter.paused && rowButton("Delete", name, remove, { queue: SOME }),
 		]
 	);
 }

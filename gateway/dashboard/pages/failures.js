@@ -1,4 +1,4 @@
-// Failed tasks by their errors: what has broken, since when, and for whom.
+// Failed and paused tasks by their errors: what has broken, since when, and for whom.
 
 import { LIMIT_MAX } from "../api.js";
 import { chart } from "../chart.js";
@@ -41,7 +41,7 @@ const filterOf = (query) =>
 
 export const failures = {
 	title: () => "Failures",
-	events: () => ({ kind: "failed,ready,removed" }),
+	events: () => ({ kind: "failed,paused,ready,removed" }),
 	pauseMax: 60_000, // With a new filter or a text, the node examines all failed tasks.
 	async load({ query }) {
 		const parameters = {
@@ -53,10 +53,11 @@ export const failures = {
 			readErrors(parameters),
 			readErrors({ ...parameters, children: "true" }),
 		]);
-		return { dead, children };
+		const paused = dead.paused && (await readErrors({ ...parameters, paused: "true" }));
+		return { dead, children, paused };
 	},
 
-	view({ dead, children }, { query }) {
+	view({ dead, children, paused }, { query }) {
 		const filter = filterOf(query);
 		const isFiltered = Object.keys(filter).length > 0;
 		const hasAny = dead.count + children.count > 0;
@@ -64,8 +65,14 @@ export const failures = {
 		return [
 			filter.error_group && crumbs(link(PATH, "All failures")),
 			dead.count ? title(dead, filter) : titled("Failures"),
-			(hasAny || isFiltered) && form(query),
-			!hasAny && emptyList(isFiltered),
+			(hasAny || paused || isFiltered) && form(query),
+			!hasAny && !paused && emptyList(isFiltered),
+			paused?.count > 0 &&
+				card(
+					`${counted(totalOf(paused), "task is", "tasks are")} paused until a resume`,
+					link(["tasks"], "List them", { ...filter, paused: true }),
+					errorTable("Paused tasks", paused, { ...filter, paused: true }, { heading }),
+				),
 			dead.count > 0 && [errorTable("Failures", dead, filter, { heading }), rest(dead, query)],
 			children.count > 0 &&
 				card(

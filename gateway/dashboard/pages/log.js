@@ -54,6 +54,7 @@ const TASKS = {
 	scheduled: "finished waiting for dependencies",
 	step: "added or ended {steps}",
 	woken: "{was} woken",
+	paused: "paused until a resume",
 	warning: "got a warning",
 	debounced: "got newer data",
 	submission_outdated: "dropped an outdated submission",

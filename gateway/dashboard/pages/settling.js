@@ -14,7 +14,20 @@ const ENDED = ["failed", "cancelled", "expired"];
 
 export const givenTag = (step) => step.code_version === GIVEN && [h("span.tag", "given"), " "];
 
-export function settleButtons({ task, steps }, step) {
+/** The two ways to end the pause of a step without another attempt. `task` has the step. */
+export const pauseButtons = (task, name) =>
+	[
+		["Resume with its result…", () => giveResult(task, name)],
+		["Let it fail…", () => resume(task, null, { fail: [name] })],
+	].map(([label, run]) => [actionButton(label, run, { queue: task.queue }), " "]);
+
+/** Whether the step's function has paused, or its child as a whole. */
+export const isPaused = ({ task, below, children }, { paused, task_id: id }) =>
+	paused || (below.get(id)?.task ?? children.get(id))?.paused?.workflow_id === task.id;
+
+export function settleButtons(tree, step) {
+	const { task, steps } = tree;
+	if (isPaused(tree, step)) return h("p", pauseButtons(task, step.name));
 	const name = step.name.replace(/^begun:/, ""); // A trace stands for a step that was discarded.
 	const isTrace = name !== step.name;
 	const isWork = ["function", "task"].includes(step.kind) && !name.includes(":");

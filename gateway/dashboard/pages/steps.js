@@ -6,7 +6,7 @@ import { ago, brief, bytes, counted, duration, number, time } from "../format.js
 import { icon } from "../icons.js";
 import { button, card, exception, fact, link, none, status, table } from "../parts.js";
 import { multiples, roundSeconds, share } from "../scales.js";
-import { givenTag, settleButtons } from "./settling.js";
+import { givenTag, isPaused, settleButtons } from "./settling.js";
 import { download } from "./values.js";
 
 const ROWS = 25; // For each list, until the user asks for more.
@@ -242,13 +242,16 @@ function groupRows(groups, key, layout) {
 }
 
 /** The API calls a signal completed as soon as it is stored. */
-const stateOf = (step, { tree }) => (tree.unread.has(step.added) ? "unread" : step.status);
+function stateOf(step, { tree }) {
+	if (isPaused(tree, step)) return "paused";
+	return tree.unread.has(step.added) ? "unread" : step.status;
+}
 
 function foldedRows(steps, layout) {
 	const name = groupOf(steps[0]);
 	const key = `group ${name}`;
 	const byStatus = Map.groupBy(steps, (step) => stateOf(step, layout));
-	const states = ["unread", ...URGENT_FIRST].filter((state) => byStatus.has(state));
+	const states = ["paused", "unread", ...URGENT_FIRST].filter((state) => byStatus.has(state));
 	const first = row(
 		key,
 		layout,
@@ -296,9 +299,10 @@ function stepRows(step, layout) {
 /** Why the open children or dependencies among `steps` have not ended: an error, or else a wait. */
 function whyOpen(steps, { tree }) {
 	const tasks = steps.map((step) => step.status === "open" && tree.children.get(step.task_id));
-	const failing = tasks.find((task) => task?.error);
+	const failing = tasks.find((task) => task?.paused || task?.error);
+	const error = failing && h("span.bad", brief((failing.paused ?? failing).error, 120));
 	const why = failing
-		? [`${failing.status} after `, h("span.bad", brief(failing.error, 120))]
+		? [`${failing.paused ? "paused" : failing.status} after `, error]
 		: brief(tasks.find((task) => task?.waiting_detail)?.waiting_detail, 120);
 	return why && h("span.wrapping", why);
 }
@@ -352,7 +356,7 @@ function timeCells(steps, layout) {
 	const spans = steps.map((step) => ({
 		from: layout.starts.get(step) ?? Date.parse(step.created_at),
 		until: Date.parse(step.finished_at) || Infinity,
-		state: step.until ? "idle" : step.status,
+		state: step.until || step.paused ? "idle" : step.status,
 	}));
 	const [drawn] = bars(withFailuresAsMarks(spans), layout);
 	const [, took] = bars(spans, layout);

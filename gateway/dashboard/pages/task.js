@@ -15,6 +15,7 @@ import {
 	fact,
 	link,
 	OPEN,
+	pausedTag,
 	progressBar,
 	startWorker,
 	status,
@@ -27,6 +28,7 @@ import { childrenBar, childrenPart, loadChildren } from "./children.js";
 import { graphPart } from "./graph.js";
 import { loadLogs, loadOutput, logsPart, outputPart } from "./output.js";
 import { phasesOf, reasonOf, timeOf, took, waitOf } from "./phases.js";
+import { pauseButtons } from "./settling.js";
 import { failedStep, loadRelatives, loadSteps, stepsPart } from "./steps.js";
 import { actions, canResume } from "./task_actions.js";
 import { dataOf, valueBlock } from "./values.js";
@@ -82,16 +84,21 @@ export const taskPage = {
 		draw,
 	) {
 		// The resume of a child changes its parent too.
-		const parentQueue = relatives.ancestors.at(-1)?.queue ?? task.queue;
+		const parentQueue = (!task.paused && relatives.ancestors.at(-1)?.queue) || task.queue;
 		const mayResume = canResume(task) && may("operate", task.queue) && may("operate", parentQueue);
 		const step = task.status === "failed" && failedStep(tree);
 		// A step that has failed, and waits for its next attempt.
 		const failing = [...tree.steps.values()].find((entry) => entry.until && entry.failed_attempts);
+		const paused = [...tree.steps.values()].find((entry) => entry.paused);
 		const approvals = approvalsOf(task, output, tree);
 		const isLive = task.status === "processing";
 		return [
 			crumbs(link(["tasks"], "Tasks"), link(["types", task.type], brief(task.type, 40))),
-			titled([task.type, status(task.status)], actions(task, { mayResume, approvals, failing })),
+			titled(
+				[task.type, status(task.status), task.paused && pausedTag()],
+				actions(task, { mayResume, approvals, failing }),
+			),
+			task.paused && pausePart(task, mayResume),
 			step
 				? callout("bad", [
 						"It failed at the step ",
@@ -127,11 +134,26 @@ export const taskPage = {
 					!task.content_hidden && values(task),
 					card("What happened", null, timeline(task, events, { path, workers })),
 				),
-				card("Details", null, facts(task, workers, failing)),
+				card("Details", null, facts(task, workers, failing ?? paused)),
 			),
 		];
 	},
 };
+
+/** The first pause, which may be that of a descendant, or of this task as its parent's step. */
+function pausePart({ id, queue, paused }, mayResume) {
+	const { workflow_id: owner, step, error } = paused;
+	const whose = owner !== id && [" of ", link(["tasks", owner], `the task …${owner.slice(-6)}`)];
+	return [
+		callout("bad", ["The step ", h("b", step), whose, ` has paused: ${brief(error, 200)}`]),
+		mayResume &&
+			h(
+				"p.hint",
+				["Fix the cause, and then press ", h("b", "Resume"), " to try it again with its key. "],
+				pauseButtons({ id: owner, queue }, step),
+			),
+	];
+}
 
 /** Whether the task's error is its present state. Otherwise it is only among its events. */
 const isFailing = (task) =>

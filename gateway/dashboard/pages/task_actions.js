@@ -12,7 +12,8 @@ import { resume } from "../resumes.js";
 import { go, to } from "../route.js";
 import { toolOf } from "./approvals.js";
 
-export const canResume = (task) => ["failed", "cancelled", "expired"].includes(task.status);
+export const canResume = (task) =>
+	Boolean(task.paused) || ["failed", "cancelled", "expired"].includes(task.status);
 export const canCancel = (task) => OPEN.includes(task.status) || task.status === "failed";
 
 /** Resume is last, so that no button that cancels appears under the pointer after a click on it. */

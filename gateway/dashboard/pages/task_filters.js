@@ -75,7 +75,9 @@ export function form(query) {
 		/^(created_|finished_|code_|signal)/.test(name),
 	);
 	const tags = Object.keys(activeFilters).filter((name) =>
-		/^(worker|schedule|needs_limit|key|origin|parent|error.*|(meta|arguments)\..*)$/.test(name),
+		/^(worker|schedule|needs_limit|paused|key|origin|parent|error.*|(meta|arguments)\..*)$/.test(
+			name,
+		),
 	);
 	return h(
 		"form.filters",
@@ -110,6 +112,9 @@ export function form(query) {
 			activeFilters,
 			tags.filter((name) => !metaFilters().includes(name)),
 		),
+		query.status === "blocked" &&
+			!query.paused &&
+			link(["tasks"], "Only paused tasks", { ...activeFilters, paused: "true" }),
 		Object.values(activeFilters).some(Boolean) && link(["tasks"], "Remove all filters"),
 	);
 }

@@ -85,7 +85,7 @@ const toggle = ({ id, children }, { below, onToggle }) =>
 	});
 
 const cells = (task, folding) => [
-	status(task.status),
+	status(task.paused ? "paused" : task.status),
 	[
 		h(
 			"div.named",
@@ -117,6 +117,7 @@ function summary(task) {
 }
 
 function detail(task) {
+	if (task.paused) return h("span.bad", brief(`${task.paused.step}: ${task.paused.error}`, 160));
 	if (task.status === "blocked")
 		return h("span.reason", waitOf(task), " ", awaited(task) && sendButton(task, awaited(task)));
 	if (task.waiting_detail) return h("span.reason", reasonOf(task));

@@ -219,7 +219,9 @@ function selectionBar(matches, chosen, draw) {
 
 const isSearch = (query) =>
 	Object.keys(query).some((name) =>
-		/^((text|origin|parent|signal)$|error|meta\.|arguments\.|created_|finished_|code_)/.test(name),
+		/^((text|origin|parent|signal|paused)$|error|meta\.|arguments\.|created_|finished_|code_)/.test(
+			name,
+		),
 	);
 
 /** The actions on all matching tasks, including the tasks on other pages. */
@@ -235,7 +237,8 @@ function all(query) {
 		"div.actions",
 		{ role: "group", "aria-label": "All tasks that match" },
 		h("span.hint", "All that match:"),
-		(!state || (isOver && state !== "completed")) && button("Resume", run("resume")),
+		(!state || query.paused || (isOver && state !== "completed")) &&
+			button("Resume", run("resume")),
 		state === "completed" &&
 			may("submit", query.queue || SOME) &&
 			button("Copy", () => copyAll(filters(query))),
@@ -253,7 +256,7 @@ function body(query) {
 		const [, field, member] = /^(meta|arguments)\.(.*)$/s.exec(name) ?? [];
 		fields[field ?? name] = field ? { ...fields[field], [member]: value } : value;
 	}
-	return fields;
+	return fields.paused ? { ...fields, paused: true } : fields;
 }
 
 function emptyList(query, isFiltered) {

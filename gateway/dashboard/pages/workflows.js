@@ -11,6 +11,7 @@ import {
 	nextPage,
 	none,
 	p,
+	pausedTag,
 	removable,
 	rowButton,
 	rowLink,
@@ -42,6 +43,7 @@ const WORDS = {
 	child: "the child",
 	function: "the next attempt of",
 	dependency: "the dependencies",
+	paused: "a resume of",
 };
 
 export const workflows = {
@@ -116,6 +118,9 @@ const waited = (began) => rough(Math.max(1, Math.round(since(began))));
 function ofType(groups, filter) {
 	const [{ type }] = groups;
 	const blocked = { ...filter, type, status: "blocked" };
+	const kinds = groups.filter((group) => mayInGroup("operate", group)).map(({ kind }) => kind);
+	const offer = (verb, query) =>
+		rowButton(verb, brief(type, 60), () => changeAll(verb.toLowerCase(), query), { queue: SOME });
 	return {
 		key: type,
 		class: "heading",
@@ -125,8 +130,10 @@ function ofType(groups, filter) {
 			"",
 			"",
 			"",
-			groups.some((group) => group.kind !== "dependency" && mayInGroup("operate", group)) &&
-				rowButton("Wake", brief(type, 60), () => changeAll("wake", blocked), { queue: SOME }),
+			[
+				kinds.includes("paused") && offer("Resume", { ...filter, type, paused: true }),
+				kinds.some((kind) => !/^(dependency|paused)$/.test(kind)) && offer("Wake", blocked),
+			],
 		],
 	};
 }
@@ -135,10 +142,11 @@ function ofStep(group, filter) {
 	const { type, kind, step, count, first_task_id: id } = group;
 	const isRead = mayInGroup("read", group);
 	const signal = kind === "signal" && !group.varies && isRead ? step : null;
-	const what = [none(WORDS[kind]), " ", brief(step, 80)];
-	// A search can select the tasks that wait for a signal, but not those at another step.
-	const all = { ...filter, type, status: "blocked", signal };
-	const groupLabel = signal ? rowLink(["tasks"], what, all) : p(what);
+	const paused = kind === "paused" ? "true" : null;
+	const what = [none(WORDS[kind]), " ", brief(step, 80), paused && [" ", pausedTag()]];
+	// A search can select the tasks that wait for a signal or a resume, but not for another step.
+	const all = { ...filter, type, status: "blocked", signal, paused };
+	const groupLabel = signal || paused ? rowLink(["tasks"], what, all) : p(what);
 	return {
 		key: isRead ? `${type}\n${kind}\n${step}` : id,
 		cells: [
