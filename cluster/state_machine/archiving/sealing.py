@@ -43,6 +43,7 @@ from quorate.cluster.state_machine.schedules.records import Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.store.records import Store
 from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.workflows.steps import family
 
 TASK_BYTES_MAX: Final = 3 << 20  # A larger record would take too long to read, and stays in memory.
 ROW_BYTES: Final = 1_500  # A block of larger tasks has fewer rows.
@@ -257,7 +258,8 @@ def _has_unfinished_descendant(state: State, task: Task) -> bool:
         steps = steps_of(parent)
         if steps is None:
             continue
-        for task_id in [*steps.former_children, *children_of(steps.by_name.values())]:
+        discarded = family.discarded_children(state, parent)
+        for task_id in [*discarded, *children_of(steps.by_name.values())]:
             child = state.task(task_id)
             if child is not None and child.number > parent.number:
                 if not child.status.is_final:

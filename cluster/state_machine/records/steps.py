@@ -296,7 +296,7 @@ class Steps:
         horizon: the value of `ended` when the handler last decided on a step. The handler may have
             reacted to the failures up to this position, so a plain retry keeps them.
         discarded: how often each function step was discarded since the last restart, by name.
-        former_children: the unfinished children of discarded steps. `force` must still find them.
+        former_children: the unfinished children of discarded steps, for `force` before version 13.
         signal_ids: the step name for each recent `signal_key`, oldest first, to `SIGNAL_IDS_MAX`.
         readers: the workers that keep a copy of the steps, each with its `StepCursor.change` in the
             current epoch. At most `READERS_MAX`.

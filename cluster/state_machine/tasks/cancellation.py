@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, overruns, transitions
 from quorate.cluster.state_machine.workflows.records import Cancellation, Workflows
-from quorate.cluster.state_machine.workflows.steps import steps, warning_texts
+from quorate.cluster.state_machine.workflows.steps import family, steps, warning_texts
 
 _FORCED: Final = "the task was cancelled by force, so its handler has had no chance to compensate"
 
@@ -148,7 +148,7 @@ def force(state: State, task: Task) -> None:
         task_steps = steps.of(state, task)
         steps.spend(state, len(task_steps.by_name))
         children = [
-            *task_steps.former_children,
+            *family.discarded_children(state, task),
             *task_steps.resumable_children(),
             *children_of(task_steps.by_name.values()),
         ]

@@ -395,3 +395,5 @@ PAUSED_STEPS_FROM: Final = 13
 UNSEEN_CANCELS_FROM: Final = 13
 # The task of a step's `context.submit` gets space as a child does (`submitting/triage.py`).
 STEP_SUBMISSIONS_FROM: Final = 13
+# Force also passes through the ended children of discarded steps (`workflows/steps/family.py`).
+WHOLE_FORCE_FROM: Final = 13

@@ -249,7 +249,7 @@ def _force_is_shallow(original: Any, *args: Any, **_kwargs: Any) -> None:
     original(*args, force=False)
 
 
-@bug_in(steps, "children_of", "former-children-spared", "force reaches discarded children")
+@bug_in(family, "discarded_children", "former-children-spared", "force reaches discarded children")
 def _former_children_spared(*_args: Any) -> list[str]:
     return []
 

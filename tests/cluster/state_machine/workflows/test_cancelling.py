@@ -221,6 +221,40 @@ def test_force_reaches_a_child_whose_step_was_discarded(driver):
     assert driver.status("c") == "cancelled"
 
 
+@pytest.mark.parametrize(("rules", "status"), [(12, "pending"), (13, "cancelled")])
+def test_force_passes_through_ended_children_whose_steps_were_discarded(driver, status):
+    driver.do(SetArchive(ArchiveSettings(block_rows=1, after_ms=100)))
+    driver.block("a", new("b"))
+    driver.block("b", new("c"))
+    driver.start("c")
+    driver.add("c", new("d"))
+    driver.block("d", sleep("s"))
+    driver.complete("c")
+    driver.start("b")
+    driver.restart("b")
+    driver.succeed("b")
+    driver.start("a")
+    driver.restart("a")
+    driver.after(200)
+
+    driver.do(Cancel("a", force=True))
+
+    assert driver.status("d") == status
+
+
+def test_force_spares_the_children_of_an_earlier_task_with_its_id(driver):
+    driver.start("a", retention_ms=0)
+    driver.add("a", new("c"))
+    driver.block("c", sleep("s"))
+    driver.complete("a")
+    driver.after(1)
+    driver.block("a", sleep("s"))
+
+    driver.do(Cancel("a", force=True))
+
+    assert driver.statuses("a", "c") == ["cancelled", "pending"]
+
+
 def test_force_spares_a_task_that_reuses_the_id_of_a_child(driver):
     driver.block("a", new("c", retention_ms=0))
     driver.succeed("c")
