@@ -2,7 +2,7 @@
 
 A dropped lease costs no attempt, because it may never have reached its worker. But a worker may
 also have run the task, and dropped the token after its report was refused. That would repeat the
-task for ever, so the task fails after `DROPS_MAX` such leases in a row.
+task for ever, so the task fails or pauses after `DROPS_MAX` such leases in a row.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun, ends_canc
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, transitions
+from quorate.cluster.state_machine.workflows.steps import pausing
 
 DROPS_MAX: Final = 10
 # A worker notices only stalls of a second or more, after which it starts no lease that has waited.
@@ -56,7 +57,10 @@ def _revoke(state: State, task: Task, *, counts: bool) -> None:
         return
     if drops + 1 == DROPS_MAX and not ends_cancelled(task, run):
         worker = leases.take_back(state, task)
-        transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=_ERROR)
+        if task.spec.plain.pauses:
+            pausing.pause_child(state, task, _ERROR, worker.id)
+        else:
+            transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=_ERROR)
         return
     run.drops = (drops + 1, run.deliveries) if counts else None
     leases.give_back(state, task, why="not delivered")

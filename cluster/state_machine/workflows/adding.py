@@ -36,7 +36,7 @@ from quorate.cluster.state_machine.commands import Refused
 from quorate.cluster.state_machine.descriptions import task_fields
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.memory import quota
-from quorate.cluster.state_machine.model import FAILED, due_key
+from quorate.cluster.state_machine.model import due_key
 from quorate.cluster.state_machine.records import sizes
 from quorate.cluster.state_machine.records.steps import (
     NO_ATTEMPTS,
@@ -139,7 +139,7 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         warning_texts.keep(state, task, command.warnings)
     outcomes.renew_session(state, task, run)
     if limit_error:
-        cancellation.abort(state, task, FAILED, limit_error)
+        pausing.stop_run(state, task, limit_error)
     elif plan.stops or plan.replaced:
         resuming.follow_up(state, task, plan, has_siblings=bool(siblings))
     is_duplicate = not (new_steps or cancelled or plan.stops or limit_error)
@@ -181,7 +181,7 @@ def _save(
     ancestors = family.lineage(state, task) if child_tasks else []
     task_steps = steps_of(task)
     if error := _step_limit_error(state, task_steps, new_steps, len(ancestors)):
-        cancellation.abort(state, task, FAILED, error)
+        pausing.stop_run(state, task, error)
         return Accepted(task.id, task.status)
     _add(state, task, command, new_steps, ancestors, plan.resumed)
     for new in new_steps:

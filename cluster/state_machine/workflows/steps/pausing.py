@@ -24,11 +24,18 @@ from quorate.base.values.new_task import (
     replaceable_values,
 )
 from quorate.base.values.step_values import RESUME, SIXTH_REPLAY
-from quorate.cluster.state_machine.model import BLOCKED
+from quorate.cluster.state_machine.model import BLOCKED, FAILED
 from quorate.cluster.state_machine.records.steps import PAUSED, Attempts, Step, StepOutcome
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import last_attempts, outcomes, suspects, transitions
+from quorate.cluster.state_machine.tasks import (
+    cancellation,
+    last_attempts,
+    leases,
+    outcomes,
+    suspects,
+    transitions,
+)
 from quorate.cluster.state_machine.tasks.backoff import backoff_ms
 from quorate.cluster.state_machine.type_options.records import OptionsByType
 from quorate.cluster.state_machine.workflows.commands import NewAttempt
@@ -94,6 +101,15 @@ def pause_function(
     step.failed_only_on = last_attempts.SEVERAL
     steps.change(state, task, step, attempts, outcome, PAUSED)
     state.emit_event("paused", task, attempt=attempts.failed, detail=step.name)
+
+
+def stop_run(state: State, task: Task, error: str) -> None:
+    """End a run that cannot go on, although its code has not given up. Fail or pause the task."""
+    if not task.spec.plain.pauses:
+        cancellation.abort(state, task, FAILED, error)
+        return
+    cancellation.let_overrun(state, task)
+    pause_child(state, task, error, leases.take_back(state, task).id)
 
 
 def pause_child(state: State, child: Task, error: str, worker_id: str | None) -> None:

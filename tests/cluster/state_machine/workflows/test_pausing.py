@@ -4,14 +4,20 @@ import pytest
 
 from quorate.base.values.new_task import LEFT_OUT_BITS, Backoff, TypeOptions
 from quorate.base.values.step_values import FIFTH_REPLAY, PAUSING_ATTEMPTS
+from quorate.cluster.state_machine.flow_control.commands import SetLimit
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
-from quorate.cluster.state_machine.scheduling.commands import SetTypeOptions
+from quorate.cluster.state_machine.records.settings import LimitSettings
+from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
+from quorate.cluster.state_machine.scheduling.dropped_leases import DROPS_MAX
 from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, RunNow, Wake
 from quorate.cluster.state_machine.tasks.outcomes import UNSTARTED_MAX
+from quorate.cluster.state_machine.workflows import adding
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from tests.cluster.state_machine.scheduling.test_dropped_leases import drop
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, JSON, LEASE_MS, new, saved, sleep
 from tests.cluster.state_machine.workflows.functions import begun, raised, undoing
-from tests.cluster.state_machine.workflows.pauses import PauseDriver, last_attempt, unstated
+from tests.cluster.state_machine.workflows.pauses import PauseDriver, last_attempt, resume, unstated
+from tests.cluster.state_machine.workflows.test_resubmitting import resubmit
 
 OWN_BACKOFF = LEFT_OUT_BITS["max_attempts"]
 
@@ -34,6 +40,12 @@ def test_a_mistake_pauses_a_function_at_once(driver):
     driver.suspend("a", "ship#1")
 
     assert driver.paused() == ["a"]
+
+
+def step_keys(driver):
+    """What the keys of the steps of "run" are made of, and the id of its child."""
+    page = driver.page("run")
+    return page.restarts, page.discarded, driver.steps("run")["c"].task_id
 
 
 def test_a_function_is_tried_for_an_hour_at_most_five_minutes_apart_and_then_pauses(driver):
@@ -260,6 +272,55 @@ def test_a_child_pauses_if_it_crashes_its_workers(driver):
         driver.crash("c")
 
     assert driver.task("a").pause.error.startswith("the worker was lost")
+
+
+def test_a_child_pauses_if_workers_drop_its_leases(driver):
+    driver.block("a", unstated("c"))
+    driver.do(BeginTerm("n1", lease_ms=5_000))
+    driver.worker()
+
+    drop(driver, DROPS_MAX, "c")
+
+    assert driver.task("a").pause.error.startswith("workers dropped 10 leases")
+
+
+def test_a_child_pauses_if_its_step_names_a_limit_that_has_got_a_concurrency(driver):
+    driver.block("a", unstated("c"))
+    driver.do(SetLimit("bank", LimitSettings(concurrency=1)))
+
+    driver.start("c")
+    driver.add("c", saved("charge#1"), begun("ship#1", limits=(("bank", 1),)))
+
+    assert "has a concurrency" in driver.task("a").pause.error
+    assert (driver.ends("a"), driver.ends("c")) == ({"c": "open"}, {"charge#1": "completed"})
+
+
+def test_a_child_pauses_if_it_has_too_many_steps(driver, monkeypatch):
+    monkeypatch.setattr(adding, "STEPS_MAX", 1)
+    driver.block("a", unstated("c"))
+
+    driver.start("c")
+    driver.add("c", saved("charge#1"), saved("ship#1"))
+
+    assert driver.task("a").pause.error.startswith("steps_full")
+
+
+def test_a_paused_step_and_a_paused_child_from_a_backup_keep_their_keys_and_pause_again(driver):
+    driver.pause("run", saved("charge#1"), unstated("c"))
+    driver.pause_child()
+    keys = step_keys(driver)
+    resubmit(driver)
+
+    driver.do(resume("run"))
+    driver.settle()
+
+    assert driver.ends("run") == {"charge#1": "completed", "c": "open", "ship#1": "open"}
+    assert step_keys(driver) == keys
+    assert driver.exhaust("c") == PAUSING_ATTEMPTS
+    driver.start("run")
+    driver.add("run", raised("ship#1", PAUSING_ATTEMPTS + 1))
+    assert driver.paused() == ["run", "c"]
+    assert (driver.steps("run")["ship#1"].is_paused, driver.status("c")) == (True, "blocked")
 
 
 def test_a_paused_child_expires_at_its_ttl(driver):
