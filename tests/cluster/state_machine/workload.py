@@ -120,10 +120,16 @@ from quorate.cluster.state_machine.tasks.commands import (
 )
 from quorate.cluster.state_machine.tasks.required_encryption import SetEncryptionRule
 from quorate.cluster.state_machine.uploads.changes import AddChunk, DropUpload
-from quorate.cluster.state_machine.workflows.commands import AddSteps, Restart, Suspend
+from quorate.cluster.state_machine.workflows.commands import (
+    AddSteps,
+    NewAttempt,
+    NewStep,
+    Restart,
+    Suspend,
+)
 from quorate.cluster.state_machine.workflows.kept_children import ReleaseChildren
 from quorate.cluster.state_machine.workflows.orphans import DeleteOrphans, PlanOrphans
-from tests.cluster.state_machine import workload_steps
+from tests.cluster.state_machine import workload_pauses, workload_steps
 from tests.cluster.state_machine.reference_debounce import edit
 from tests.workloads.sizes import clients as maximizer
 
@@ -180,6 +186,8 @@ def workflow_entries(rng: random.Random, count: int) -> Iterator[bytes]:
             draw(rng, index, machine) if rng.random() < 0.4 else step_draw(rng, index, machine)
             for _ in range(rng.randint(1, 6))
         ]
+        if machine.version >= 13:
+            commands = _with_pauses(rng, index, machine, commands)
         if index % 10 == 5 and machine.version >= 6:
             commands += workload_steps.uploading(rng, machine)
         if index % 5 == 3 and machine.version >= 6:
@@ -188,14 +196,26 @@ def workflow_entries(rng: random.Random, count: int) -> Iterator[bytes]:
             commands += workload_steps.resubmitting(rng, machine)
         if index % 20 == 2:
             name = f"runner{index}"
+            abilities = ABILITIES | {"replay": 6} if machine.version >= 13 else ABILITIES
             commands += [
-                Register(name, name, QUEUES, (), TAGS, 2, rng.choice(NODES), **ABILITIES),
+                Register(name, name, QUEUES, (), TAGS, 2, rng.choice(NODES), **abilities),
                 Offer(name, 1, 2, is_standing=True),
             ]
         if index == count - count // 10:  # Tasks then take all the disk space that they may.
             commands.append(SetDiskQuota("node1", 3 * disk_quota.used(machine.state)))
         cluster_ms = machine.cluster_time_ms + rng.choices((0, 300, 16_000), (30, 30, 1))[0]
         yield _applied(machine, commands, index, cluster_ms)
+
+
+def _with_pauses(
+    rng: random.Random, index: int, machine: StateMachine, commands: list[Command[Any]]
+) -> list[Command[Any]]:
+    first = []
+    if rng.random() < 0.4:
+        first += workload_pauses.pausing(rng, machine, lambda: new_task(rng, index, machine))
+    if rng.random() < 0.2:
+        first += workload_pauses.resuming(rng, machine)
+    return first + [workload_pauses.vary(rng, command) for command in commands]
 
 
 def largest_commands(
@@ -262,6 +282,8 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
         dependant = NewTask.of("dependant", "rare", b"{}", "json", queue="rare", **waiting)
         unserved = TaskSpec("rare", "json", "none", schedule="busy")
         notify = Notify("refused", ("cancelled",))
+        sleeper = {"queue": "sleeper", "left_out": workload_pauses.UNSTATED}
+        abilities = ABILITIES | {"replay": 6}
         notifier = NewTask.of("notifier", "rare", b"{}", "json", queue="none", notify=notify)
         return [
             BeginTerm("node1", memory_bytes_max=1 << 30),
@@ -287,11 +309,12 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
             Submit((new, new._replace(id="loop"), dependant)),
             Submit(tuple(edit(f"edit{n}", version=n, queue="edits") for n in (1, 3, 2))),
             DeleteTask("edit1"),
-            Register("sleeper", "sleeper", ("sleeper",), (), (), 1, "node3", **ABILITIES),
+            Register("sleeper", "sleeper", ("sleeper",), (), (), 1, "node3", **abilities),
             Offer("sleeper", 1, 1, is_standing=False),
-            Submit((NewTask.of("sleeper", "rare", b"{}", "json", queue="sleeper"),)),
+            Submit((NewTask.of("sleeper", "rare", b"{}", "json", **sleeper),)),
         ]
     lease = task.id, task.run.lease_token
+    asleep = "sleeper", machine.state.task("sleeper").run.lease_token
     return [
         Emit(*lease, 0, (b"a",)),
         AddSteps(*lease, (), warnings=("rare",)),
@@ -299,7 +322,8 @@ def rare_commands(machine: StateMachine) -> list[Command[Any]]:
         ResumeLimit("rare"),
         Cancel("rare"),
         Restart("loop", task.run.lease_token + 1),
-        Suspend("sleeper", machine.state.task("sleeper").run.lease_token, (("signal:go#1",),)),
+        AddSteps(*asleep, (NewStep("ship#1", error="typo", attempt=NewAttempt(100)),), replay=6),
+        Suspend(*asleep, (("signal:go#1",),)),
         Wake("sleeper"),
     ]
 
