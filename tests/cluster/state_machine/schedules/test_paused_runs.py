@@ -30,11 +30,11 @@ class Nightly(PauseDriver):
         Planner.pass_time,
     )
 
-    def __init__(self, overlap=Overlap.SKIP):
+    def __init__(self, overlap=Overlap.SKIP, extras=None):
         super().__init__()
         spec = TaskSpec("t", "json", left_out=UNSTATED, schedule="s")
         self.do(
-            PutSchedule("s", Definition(Timing(every_ms=MINUTE_MS), b"{}", spec, overlap=overlap))
+            PutSchedule("s", Definition(Timing(every_ms=MINUTE_MS), b"{}", spec, extras, overlap))
         )
         self.plan()
         (self.first,) = self.runs_after(1)

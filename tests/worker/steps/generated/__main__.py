@@ -12,6 +12,7 @@ import time
 from dataclasses import replace
 
 from tests.worker.steps.generated.advice import BillingTrials
+from tests.worker.steps.generated.outages import OutageTrials
 from tests.worker.steps.generated.programs import KINDS
 from tests.worker.steps.generated.trials import Report, Settings, run_trials
 
@@ -45,11 +46,13 @@ def main():
     add("--without", nargs="+", default=(), choices=sorted(KINDS), help="statements to leave out")
     add("--only-mending", action="store_true", help="run only the plans with an operator")
     add("--billing", action="store_true", help="run billing runs, mended as the commands advise")
+    add("--outages", action="store_true", help="run billing runs with default attempts and bugs")
     add("--at-once", type=int, default=Settings.at_once, help="how many workflows run at a time")
     add("--patience-seconds", type=float, default=60, help="how long a workflow may stand still")
     options = vars(parser.parse_args())
     kinds = KINDS.difference(options.pop("without"))
     kind = BillingTrials if options.pop("billing") else None
+    kind = OutageTrials if options.pop("outages") else kind
 
     gc.callbacks.append(freeze_survivors)
     began = time.monotonic()

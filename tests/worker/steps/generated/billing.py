@@ -9,6 +9,7 @@ nothing. This module imports nothing from Quorate.
 from __future__ import annotations
 
 import random
+from itertools import takewhile
 
 from tests.worker.steps.generated.programs import Program
 from tests.worker.steps.generated.statements import Scope, under
@@ -128,6 +129,18 @@ def violations(ledger):
             yield "not charged", customer
     if ending.status != "completed":
         yield "no advice helps", ending.error
+
+
+def violations_of_outages(ledger):
+    """What must hold at any time if bugs and outages only pause the run."""
+    charges, twice = books(ledger)
+    yield from (("charged twice", customer) for customer in twice)
+    for call in takewhile(lambda call: call.ending != "refusal", ledger.calls):
+        if call.work.undoes and not ledger.is_cancelled:
+            yield "refunded without a cause", call.work.label
+    if "payout" in charges:
+        customers = {each.work.label for each in ledger.calls if not each.work.undoes}
+        yield from (("paid out unpaid", customer) for customer in customers - charges.keys())
 
 
 def _after_cancel(ending, charges, root, last_runs):

@@ -299,7 +299,8 @@ class Probe:
             if run.is_cut_off:
                 raise ConnectionError("cut off before the effect")
         errors = sum(each.work == work and each.ending == "error" for each in self._ledger.calls)
-        call.has_effect = errors >= work.errors and not self._user.is_declined(call)
+        is_up = errors >= work.errors and not self._user.is_down(call)
+        call.has_effect = is_up and not self._user.is_declined(call)
         if call.has_effect:
             yield from self._user.at_point(run, self._context)
 

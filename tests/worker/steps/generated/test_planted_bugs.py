@@ -7,10 +7,15 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.state_machine.workflows import resuming
+from quorate.base.values.step_values import StepStatus
+from quorate.cluster.state_machine.model import FAILED
+from quorate.cluster.state_machine.records import pauses
+from quorate.cluster.state_machine.tasks import transitions
+from quorate.cluster.state_machine.workflows import resuming, unpausing
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     erased_children,
+    pausing,
     reopening,
     resumable_children,
     settling,
@@ -29,6 +34,7 @@ from quorate.worker.steps.matching.matching import Matching
 from quorate.worker.steps.running.attempts import Attempts
 from quorate.worker.steps.shells.event_loop import AsyncioShell
 from tests.worker.steps.generated.advice import BillingTrials
+from tests.worker.steps.generated.outages import OutageTrials
 from tests.worker.steps.generated.trials import Report, Settings, run_trials
 
 pytestmark = pytest.mark.long
@@ -197,3 +203,41 @@ def test_the_bank_notices_a_missing_rule_of_settling(monkeypatch, rule):
     plant(monkeypatch, *bug)
 
     assert_found(expected, seed, BillingTrials, kinds=frozenset({"saga", "failing", "lost_answer"}))
+
+
+def fail_function(_real, state, task, step, _attempts, outcome):
+    steps.end(state, task, step, StepStatus.FAILED, outcome)
+
+
+def fail_child(_real, state, child, error, worker_id):
+    transitions.finish(state, child, FAILED, worker_id, error=error)
+
+
+def renew_paused_keys(real, state, task):
+    if names := [each.name for each in pauses.paused_steps(task)]:
+        steps.discard(state, task, [])  # Workers then read the keys again.
+        step_counts.renew_keys_of(state, task, task.run.steps, names)
+    real(state, task)
+
+
+def run_given_again(_real, state, task, *_given):
+    unpausing.try_again(state, task)
+
+
+# For each rule: the patch that switches it off, what goes wrong, and the seed.
+RULES_OF_PAUSES = {
+    "a function pauses": (
+        (pausing, "pause_function", fail_function), "refunded without a cause", 9,
+    ),
+    "a child pauses": ((pausing, "pause_child", fail_child), "refunded without a cause", 10),
+    "a resume keeps the key": ((unpausing, "try_again", renew_paused_keys), "charged twice", 1),
+    "a given step does not run": ((unpausing, "_give", run_given_again), "charged twice", 4),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("rule", RULES_OF_PAUSES)
+def test_the_bank_notices_a_missing_rule_of_pauses(monkeypatch, rule):
+    bug, expected, seed = RULES_OF_PAUSES[rule]
+    plant(monkeypatch, *bug)
+
+    assert_found(expected, seed, OutageTrials, kinds=frozenset({"saga", "child", "piece"}))

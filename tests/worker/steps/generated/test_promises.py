@@ -6,6 +6,7 @@ import pytest
 
 from tests.seeds import SEED
 from tests.worker.steps.generated.advice import BillingTrials
+from tests.worker.steps.generated.outages import OutageTrials
 from tests.worker.steps.generated.trials import Settings, run_trials
 
 
@@ -37,5 +38,19 @@ def test_a_thousand_interrupted_workflows_have_the_right_effects(points):
 )
 def test_following_the_printed_advice_charges_each_customer_once(count):
     report = run_trials(Settings(seed=SEED, programs=count), kind=BillingTrials)
+
+    assert not report.failures, report.text()
+
+
+@pytest.mark.parametrize(
+    "count",
+    [
+        pytest.param(4, marks=pytest.mark.slow),
+        pytest.param(20, marks=pytest.mark.long),
+        pytest.param(300, marks=pytest.mark.search),
+    ],
+)
+def test_bugs_and_outages_refund_nothing_and_charge_nobody_twice(count):
+    report = run_trials(Settings(seed=SEED, programs=count), kind=OutageTrials)
 
     assert not report.failures, report.text()

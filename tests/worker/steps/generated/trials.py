@@ -196,6 +196,7 @@ def _root_of(context):
 
 class Trials:
     generate = staticmethod(generate)
+    options = OPTIONS  # Those of all handlers.
 
     def __init__(self, settings, report):
         self.report = report
@@ -250,15 +251,15 @@ class Trials:
                 raise
 
         self._cluster = cluster
-        self._child = task("child", **OPTIONS)(child)
+        self._child = task("child", **self.options)(child)
         for replays in (False, True):
             own = self._handlers[replays] = {}
             for style in ("async", "plain", *self._settings.kinds.intersection(SHUFFLES)):
                 matching = {"match_steps": "inputs"} if style == "shuffle_by_inputs" else {}
-                declare = task(f"{style}.{replays}", **OPTIONS, **matching)
+                declare = task(f"{style}.{replays}", **self.options, **matching)
                 own[style] = declare(in_plain if style == "plain" else in_async)
-            own["async piece"] = task(f"async.piece.{replays}", **OPTIONS)(async_piece)
-            own["plain piece"] = task(f"plain.piece.{replays}", **OPTIONS)(plain_piece)
+            own["async piece"] = task(f"async.piece.{replays}", **self.options)(async_piece)
+            own["plain piece"] = task(f"plain.piece.{replays}", **self.options)(plain_piece)
             served = (self._child, *own.values())
             cluster.serve(*served, slots=200, middleware=[notice_mix_ups], replay=replays)
 
@@ -320,7 +321,7 @@ class Trials:
             limit = {"timeout": 600} if len(plan.versions) > 1 else {}
             piece = handlers["plain piece" if program.style == "plain" else "async piece"]
             piece = piece.using(**limit)
-            newer = task(piece.name, **OPTIONS)(_newer_piece) if plan.mends else None
+            newer = task(piece.name, **self.options)(_newer_piece) if plan.mends else None
             self._versions[task_id] = {name: Code(e, piece, newer) for name, e in versions.items()}
             handler = handlers[program.style].using(id=task_id, tenant=task_id, **limit)
             await self._client.submit(handler, {Item(name) for name in "xyz"})

@@ -31,7 +31,7 @@ class Plan:
     by_filter: bool = False  # Whether the user selects it by its tenant, and not by its id.
     versions: tuple[str, ...] = ("patched",)  # Each run gets one of these.
     mends: tuple[str, ...] = ()  # What an `Operator` does, in place of the retries.
-    follows_advice: bool = False  # Whether it is a billing run, which a `Clerk` mends.
+    follows_advice: bool = False  # Whether it is a billing run, whose user gives the verdicts.
 
 
 class User:
@@ -158,6 +158,10 @@ class User:
 
     def is_declined(self, call):
         return call.run.retries < call.work.refusals
+
+    def is_down(self, _call):
+        """Whether an outage or a bug makes the function raise before its effect."""
+        return False
 
     def misreads(self, _call):
         """Whether a bug makes the function raise after its effect."""
