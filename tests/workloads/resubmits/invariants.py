@@ -108,6 +108,11 @@ def _describe(machine: StateMachine, task_id: str) -> Iterator[tuple[str, object
 
 
 def _comparable(step: StepView) -> StepView:
-    """Drop the fields that a resubmission resets: a function asks its limits again."""
+    """Drop the fields that a resubmission resets: a function asks its limits again.
+
+    The resume that lets the workflow go on also ends its pauses.
+    """
+    failed = 0 if step.is_paused else step.failed_attempts
+    step = step._replace(failed_attempts=failed, pauses_after=0, is_paused=False)
     until_ms = step.until_ms if step.kind is StepKind.SLEEP else None
     return step._replace(added=0, limits=(), starts_in_ms=None, until_ms=until_ms)
