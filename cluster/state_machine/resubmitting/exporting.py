@@ -19,6 +19,7 @@ from quorate.cluster.state_machine import calendar
 from quorate.cluster.state_machine.archive import lookups
 from quorate.cluster.state_machine.model import COMPLETED, FAILED, TaskStatus, due_ms
 from quorate.cluster.state_machine.records.steps import (
+    NO_ATTEMPTS,
     STEPS_AT_STAKE,
     Step,
     StepOutcome,
@@ -170,6 +171,8 @@ def _run(state: State, task: Task, steps: Steps, *, goes_on: bool) -> SavedRun:
 def _step(state: State, task: Task, step: Step) -> SavedStep:
     outcome, attempts = step.outcome or StepOutcome(), step.attempts
     is_backoff = attempts is not None and step.order > 0 and not attempts.waits_for_limit
+    if step.is_paused:  # The resume of its workflow gives it all its attempts again.
+        attempts = NO_ATTEMPTS
     until_ms = due_ms(step.order) if step.kind is StepKind.SLEEP or is_backoff else None
     return SavedStep(
         owner=task.id,

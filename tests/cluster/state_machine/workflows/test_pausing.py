@@ -316,9 +316,10 @@ def test_a_paused_step_and_a_paused_child_from_a_backup_keep_their_keys_and_paus
 
     assert driver.ends("run") == {"charge#1": "completed", "c": "open", "ship#1": "open"}
     assert step_keys(driver) == keys
+    assert driver.steps("run")["ship#1"].failed_attempts == 0
     assert driver.exhaust("c") == PAUSING_ATTEMPTS
     driver.start("run")
-    driver.add("run", raised("ship#1", PAUSING_ATTEMPTS + 1))
+    driver.add("run", last_attempt("ship#1"))
     assert driver.paused() == ["run", "c"]
     assert (driver.steps("run")["ship#1"].is_paused, driver.status("c")) == (True, "blocked")
 
