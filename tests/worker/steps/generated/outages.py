@@ -22,6 +22,7 @@ ENDED = ("completed", "failed", "cancelled")
 # With their weights. An outage ends by itself, and the others last until a deployment.
 FAULTS = {None: 24, "outage": 2, "typo": 2, "misreading": 3}
 REPAIRS = {"id": 3, "ancestor": 3, "filter": 3, "result": 4, "cancel": 1}
+_COMPENSATION = re.compile("(piece_)?undo|refund|flag")
 
 
 class OutageTrials(Trials):
@@ -56,15 +57,18 @@ class Responder(User):
         super().__init__(client, task_id, plan)
         self._cluster, self._counts = cluster, counts
         self._declines = self._dice.random() < 0.3  # Whether the bank declines any charge.
+        self._first_rounds = {}  # By label.
 
     # The faults.
 
     def has_fault(self, label, *kinds):
-        """Some faults come with the first deployment, and some outlast it."""
+        """Some faults outlast the next deployment after the first call, and some come with it."""
         dice = random.Random(f"{self.task_id} {label}")
-        (kind,) = dice.choices(list(FAULTS), list(FAULTS.values()))
+        weights = FAULTS | {None: 4} if _COMPENSATION.match(label) else FAULTS  # Few runs have one.
+        (kind,) = dice.choices(list(weights), list(weights.values()))
+        now = len(self.ledger.endings)
         rounds = dice.choice([{0}, {0}, {0, 1}, {1}])
-        return kind in kinds and len(self.ledger.endings) in rounds
+        return kind in kinds and now - self._first_rounds.setdefault(label, now) in rounds
 
     def is_down(self, call):
         label = call.work.label
@@ -120,12 +124,12 @@ class Responder(User):
             self.ledger.is_cancelled = True
             await self._cancel()
         else:
-            task_id = task["id"] if repair == "ancestor" else pause["task_id"]
+            task_id = pause["task_id"] if repair == "id" else task["id"]
             repair = "id" if task_id == pause["task_id"] else "ancestor"
             await self._client.resume(task_id)
         self._counts[f"repairs by {repair}"] += 1
         self._counts["repairs of children"] += pause["task_id"] != pause["workflow_id"]
-        self._counts["repairs of compensations"] += bool(re.match("undo|refund", pause["step"]))
+        self._counts["repairs of compensations"] += bool(_COMPENSATION.match(pause["step"]))
 
     def _booked_key(self, pause):
         """The person asks the bank whether the paused call has had its effect."""
