@@ -225,7 +225,8 @@ class Handle(Generic[R]):
         while (task := await self._read_task(wait))["status"] not in FINAL:
             is_warned = is_warned or warn_if_stuck(task)
             if on_wait is not None and on_wait is on_wait_of_test():  # The test may have ended.
-                wait = await asyncio.to_thread(on_wait, self.id) or usual
+                sooner = await asyncio.to_thread(on_wait, self.id)
+                wait = sooner or usual
         return task
 
     async def _read_task(self, wait: float, *, patience_seconds: float | None = None) -> types.Task:

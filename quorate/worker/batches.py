@@ -39,8 +39,7 @@ from quorate.worker.context import Context, found_mistake
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
 from quorate.worker.kept_values import kept_encrypted, kept_result, marked
-from quorate.worker.outcomes import UnreportableError, failure
-from quorate.worker.runs.failed_runs import PAUSED, ends_in_pause
+from quorate.worker.outcomes import PAUSED, UnreportableError, failure
 from quorate.worker.signatures import default_name, takes_context
 from quorate.worker.tasks import check_options
 
@@ -218,7 +217,7 @@ class BatchHandler(Handler[[T], R], Generic[T, R, Called]):
             is_final = not failed.retry or item.attempt >= attempts_max
             attempt = item.attempt if is_final else f"{item.attempt} of {attempts_max}"
             what = f"{task} failed in attempt {attempt}"
-            if pauses and ends_in_pause(failed, is_last_attempt=item.attempt >= attempts_max):
+            if pauses and failed.pauses(is_last_attempt=item.attempt >= attempts_max):
                 what += PAUSED.format(item.task_id)
             log_failure(log, what, failed.error, None, is_final=is_final)
         return asdict(failed)

@@ -27,6 +27,7 @@ from quorate.worker.retry import Retry
 from quorate.worker.steps.errors import advice_for, is_saved
 
 ERROR_CHARACTERS_MAX = 10_000
+PAUSED = ", and pauses until `quorate resume {}`"  # For the log, with the task's id.
 _UNLISTED = " (not retried: it is not in retry_on)"
 # The exit statuses of a process that SIGTERM or SIGINT ended, both in the form of `subprocess`
 # (such as -15) and in the form of shells (such as 143).
@@ -75,6 +76,10 @@ class Failed:
     def is_snooze(self) -> bool:
         """Whether the handler asked to run again, and the run is no failure."""
         return self.choice is not None and "counts" in self.choice
+
+    def pauses(self, *, is_last_attempt: bool) -> bool:
+        """Whether a child that may pause does so after this failure."""
+        return self.is_mistake or (self.retry and is_last_attempt)
 
 
 @dataclass(frozen=True, slots=True)

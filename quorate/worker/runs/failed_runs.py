@@ -11,14 +11,13 @@ from quorate.worker.cancellation import StopReason
 from quorate.worker.context import Context
 from quorate.worker.exceptions import log_failure
 from quorate.worker.handler import Handler
-from quorate.worker.outcomes import Failed
+from quorate.worker.outcomes import PAUSED, Failed
 from quorate.worker.runs.run_logs import after_pending_records
 
 _THREAD_GOES_ON = (
     "asking it to stop. If its thread goes on, it keeps its slot: then call"
     " context.raise_if_cancelled() in the handler, or use process=True"
 )
-PAUSED = ", and pauses until `quorate resume {}`"
 
 log = logging.getLogger("quorate.worker.executor")  # Users and `quorate/sentry.py` name it.
 
@@ -53,11 +52,6 @@ def log_failed(
         log_failure(log, what, failed.error, raised, is_final=is_final)
 
 
-def ends_in_pause(failed: Failed, *, is_last_attempt: bool) -> bool:
-    """Whether a child that may pause does so after this failure."""
-    return failed.is_mistake or (failed.retry and is_last_attempt)
-
-
 def after_failure_record(job: Callable[[], None]) -> None:
     """Call *job* once the log handlers have had the record of `log_failed`: at once if possible."""
     if may_block(log):
@@ -76,7 +70,7 @@ def _describe(
         return batch if is_final else f"{batch}, and will be split", is_final
     attempt, cause = f"{task} failed in attempt {context.attempt}", failed.cause or {}
     is_last = context.is_last_attempt and "step" not in cause
-    if context._pauses and ends_in_pause(failed, is_last_attempt=is_last):
+    if context._pauses and failed.pauses(is_last_attempt=is_last):
         return attempt + PAUSED.format(context.task_id), True
     if not failed.retry or "crashed" in cause:  # A crash may have used a step's last attempt.
         return attempt, True

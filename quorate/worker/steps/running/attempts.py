@@ -22,6 +22,7 @@ from quorate.base.values.step_values import PAUSING_ATTEMPTS, base_of
 from quorate.worker.context import GiveUp, is_mistake
 from quorate.worker.exceptions import log_failure
 from quorate.worker.outcomes import (
+    PAUSED,
     STOP_SIGNAL_SECONDS,
     Completed,
     HandlerCancelledError,
@@ -29,7 +30,6 @@ from quorate.worker.outcomes import (
     is_interruption,
 )
 from quorate.worker.retry import Retry
-from quorate.worker.runs.failed_runs import PAUSED
 from quorate.worker.session.actions import Object
 from quorate.worker.steps.interpreter import blocks
 from quorate.worker.steps.kinds import Part, Single, Wait
@@ -399,7 +399,7 @@ class Attempts:
             if function.has_timed_out:  # Its `TimeoutError` is not the function's own.
                 fields = {"error": fields["error"]}
             if self._pauses_at_last(step) and (is_mistake(error) or not isinstance(error, GiveUp)):
-                fields |= {"mistake": True} if is_mistake(error) else {}
+                fields = {**fields, "mistake": True} if is_mistake(error) else fields
                 replay.backs_off(step, {**fields, "attempt": self._attempt_fields(step)})
                 if (keep := function.variables.get(on_pause)) is not None:
                     keep(self._context.task_id, step.name, error)
