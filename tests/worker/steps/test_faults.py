@@ -82,16 +82,17 @@ def test_a_worker_that_was_frozen_saves_and_starts_nothing(host, trail):
     assert noted(trail) == ["before", "waits", "waits", "after"]
 
 
-def test_a_function_that_kills_three_workers_fails_its_step(host):
+def test_a_function_that_kills_three_workers_pauses(host):
     handle = host.client.submit(flows.crashing)
 
     for _ in range(3):
         assert host.start().wait(END_SECONDS) == -signal.SIGKILL
     host.start()
 
-    error = handle.ended(END_SECONDS)["error"]
-    assert error.startswith("StepFailed")
-    assert LOST in error
+    until(lambda: handle.status() == "blocked")
+    paused = handle.task()["paused"]
+    assert paused["step"] == "crash#1"
+    assert LOST in paused["error"]
 
 
 async def test_no_step_and_no_notification_is_repeated_when_leaders_die(start, trail, monkeypatch):
