@@ -193,3 +193,18 @@ def test_a_bug_in_the_handler_of_a_child_cancels_none_of_its_branches(shop):
 
     assert (shop.status(handle), shop.effects) == ("blocked", "charge book pay")
     assert shop.client.task(handle.id)["paused"]["error"].startswith("AttributeError")
+
+
+def test_a_limit_that_a_child_cannot_use_refunds_nothing(shop):
+    @task("ship")
+    async def ship(context):
+        return await local(shop)(context).using(limits=["post"])
+
+    shop.client.set_limit("post", concurrency=1)
+    handle = shop.begin(saga(shop, lambda context: context.step("ship", ship)), ship)
+    assert (shop.status(handle), shop.effects) == ("blocked", "charge")
+
+    shop.client.set_limit("post", concurrency=None, rate="100/s")
+    handle.resume()
+
+    assert (shop.status(handle), shop.effects) == ("completed", "charge ship")
