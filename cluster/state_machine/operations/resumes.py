@@ -20,7 +20,6 @@ from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.operations.commands import ActOnTasks
 from quorate.cluster.state_machine.operations.records import Operation
 from quorate.cluster.state_machine.records.tasks import Task
-from quorate.cluster.state_machine.schedules import paused_runs
 from quorate.cluster.state_machine.schedules.records import Overlap, Schedules
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once, retries
@@ -29,6 +28,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
     compensations,
     family,
+    paused_runs,
     settling,
     step_losses,
 )

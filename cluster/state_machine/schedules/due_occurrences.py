@@ -24,7 +24,6 @@ from quorate.cluster.state_machine.commands import Noted, Refusal, Refused
 from quorate.cluster.state_machine.maintenance.records import Maintenance
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.registry import UPKEEP, handles
-from quorate.cluster.state_machine.schedules import paused_runs
 from quorate.cluster.state_machine.schedules.commands import Plan, PlanSchedules
 from quorate.cluster.state_machine.schedules.records import (
     CatchUp,
@@ -41,6 +40,7 @@ from quorate.cluster.state_machine.submitting import submissions
 from quorate.cluster.state_machine.tasks import cancel_requests
 from quorate.cluster.state_machine.tasks.commands import Cancel, SubmittedTask
 from quorate.cluster.state_machine.type_options.records import OptionsByType
+from quorate.cluster.state_machine.workflows.steps import paused_runs
 
 # An occurrence still counts as on time if it is handled up to this much too late. Otherwise a
 # leader election could make a schedule miss an occurrence.

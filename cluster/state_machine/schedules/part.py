@@ -20,10 +20,11 @@ from quorate.cluster.state_machine.parts import (
     batches,
 )
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
-from quorate.cluster.state_machine.schedules import due_occurrences, paused_runs
+from quorate.cluster.state_machine.schedules import due_occurrences
 from quorate.cluster.state_machine.schedules.records import Definition, Overlap, Schedule, Schedules
 from quorate.cluster.state_machine.schedules.sizes import schedule_bytes
 from quorate.cluster.state_machine.state import State
+from quorate.cluster.state_machine.workflows.steps import paused_runs
 
 # The counters of all schedules. Add new ones only at the end.
 COUNTS = ("newest_number", "submitted_ever", "missed_ever", "skipped_ever")

@@ -34,7 +34,7 @@ from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import leases, overruns, transitions
 from quorate.cluster.state_machine.workflows.records import Cancellation, Workflows
-from quorate.cluster.state_machine.workflows.steps import family, steps, warning_texts
+from quorate.cluster.state_machine.workflows.steps import family, pausing, steps, warning_texts
 
 _FORCED: Final = "the task was cancelled by force, so its handler has had no chance to compensate"
 
@@ -166,6 +166,15 @@ def abort(state: State, task: Task, status: TaskStatus, error: str | None) -> No
         let_overrun(state, task)
         worker_id = leases.take_back(state, task).id
     transitions.finish(state, task, status, worker_id, error=error)
+
+
+def stop_run(state: State, task: Task, error: str) -> None:
+    """End a run that cannot go on, although its code has not given up. Fail or pause the task."""
+    if not task.spec.plain.pauses:
+        abort(state, task, TaskStatus.FAILED, error)
+        return
+    let_overrun(state, task)
+    pausing.pause_child(state, task, error, leases.take_back(state, task).id)
 
 
 def let_overrun(state: State, task: Task) -> None:

@@ -58,7 +58,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once, durations, transitions
 from quorate.cluster.state_machine.workflows.steps import (
     headroom,
-    pausing,
+    stated_attempts,
     step_output,
     step_pages,
     step_retries,
@@ -438,7 +438,7 @@ def lease_of(state: State, task: Task, worker: Worker, token: int, steps: StepPa
         False,  # lacks_space
         spec.plain.is_at_most_once,
         spec.plain.pauses,
-        replay >= SIXTH_REPLAY and pausing.is_stated(state, spec.plain, extras),
+        replay >= SIXTH_REPLAY and stated_attempts.is_stated(state, spec.plain, extras),
     )
     return _new(Lease, values)
 

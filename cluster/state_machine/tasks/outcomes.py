@@ -64,6 +64,7 @@ from quorate.cluster.state_machine.tasks.commands import (
 from quorate.cluster.state_machine.workflows.steps import (
     pausing,
     signal_reads,
+    stated_attempts,
     step_attempts,
     step_failures,
     step_retries,
@@ -97,7 +98,7 @@ def fail_attempt(
         transitions.finish(state, task, TaskStatus.CANCELLED, worker_id=worker_id, error=error)
         return
     if task.spec.plain.pauses:
-        pausing.obey_type(state, task)
+        stated_attempts.obey_type(state, task)
     # If the handler has refused a retry that the task would get, the cause is not its worker.
     is_chosen = not may_retry and task.spec.policy.max_attempts > 1
     blames_worker = not is_chosen or state.machine_version < LAST_ATTEMPTS_FROM
@@ -250,6 +251,7 @@ def fail_unstarted(
     if times >= UNSTARTED_MAX:
         error = f"workers have tried {times} times to start the task; last error: {error}"
         if task.spec.plain.pauses:
+            forget_unstarted(state, run)
             pausing.pause_child(state, task, error, worker_id)
         else:
             transitions.finish(state, task, TaskStatus.FAILED, worker_id, attempt, error)
@@ -258,6 +260,15 @@ def fail_unstarted(
     delay_ms = backoff_ms(UNSTARTED_BACKOFF, task_id=task.id, attempt=times)
     _retry_after(state, task, delay_ms if chosen_ms is None else chosen_ms)
     state.emit_event("retrying", task, worker_id, attempt, error)
+
+
+def reset_attempts(state: State, run: TaskRun) -> None:
+    """Give the next step all the task's attempts."""
+    run.attempts, run.failed_only_on = 0, None
+    if run.error is not None:
+        transitions.set_error(state, run, None)
+    if run.exceptions:
+        exceptions.forget(state, run)
 
 
 def forget_unstarted(state: State, run: TaskRun) -> None:

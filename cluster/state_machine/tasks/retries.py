@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from quorate.base.values import payloads
 from quorate.base.values.frozen_texts import FieldDetail
-from quorate.base.values.new_task import replaceable_values
 from quorate.base.values.rule_versions import (
     CHILD_RETRIES_FROM,
     DISCARDED_SIGNALS_FROM,
     FORWARD_RESUME_FROM,
     KEPT_CHECKPOINTS_FROM,
-    LONGER_TIMEOUTS_FROM,
     PAUSED_STEPS_FROM,
     RESUME_FROM,
     SAFE_RESUME_FROM,
@@ -27,7 +25,6 @@ from quorate.cluster.state_machine.commands import Refusal, Refused, too_early
 from quorate.cluster.state_machine.debounce.records import DebounceKeys
 from quorate.cluster.state_machine.descriptions import all_fields
 from quorate.cluster.state_machine.former_rules import former_resumes
-from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import BLOCKED, COMPLETED, FAILED, TaskStatus
 from quorate.cluster.state_machine.queue_patterns import Patterns, matches
 from quorate.cluster.state_machine.records import disk_use, keys, pauses, sizes
@@ -48,11 +45,10 @@ from quorate.cluster.state_machine.tasks import (
     outcomes,
     restoring,
     suspects,
+    timeouts,
     transitions,
 )
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry
-from quorate.cluster.state_machine.type_options.records import OptionsByType
-from quorate.cluster.state_machine.workflows import unpausing
 from quorate.cluster.state_machine.workflows.records import RESUMES_DEPENDANT, KeptChildren, Release
 from quorate.cluster.state_machine.workflows.steps import (
     child_retries,
@@ -67,6 +63,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_losses,
     step_retries,
     steps,
+    unpausing,
     warning_texts,
 )
 from quorate.cluster.state_machine.workflows.steps.child_retries import Path, Relatives
@@ -115,9 +112,10 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
             f" name a step: quorate resume {task.id} --from STEP --new-keys",
         )
     if pauses.has_pause(task):
-        return unpausing.refusal(task, command) or Path([])
+        rest = unpausing.check(task, command)
+        return rest if isinstance(rest, Refused) else _refuse_settling(task, rest) or Path([])
     if settling.is_in_place(task, command):
-        return refuse_settling(task, command) or Path([])
+        return _refuse_settling(task, command) or Path([])
     if task.status not in RETRYABLE:
         return _refuse_status(state, task)
     named_step = next(iter(command.settled), command.from_step)
@@ -134,7 +132,7 @@ def check(state: State, relatives: Relatives, task: Task, command: Retry) -> Pat
     start = start_of(task, command)
     if command.from_step is not None and start is None:
         return unknown_step(task, command.from_step)
-    if command.settled and (refused := refuse_settling(task, command)):
+    if refused := _refuse_settling(task, command):
         return refused
     is_safe = command.is_resume and state.machine_version >= SAFE_RESUME_FROM
     if is_safe:
@@ -168,8 +166,9 @@ def lost_steps(task: Task, command: Retry) -> list[Step]:
     return lost + settling.lost_in_passing(task, command)
 
 
-def refuse_settling(task: Task, command: Retry) -> Refused | None:
-    """Why *command* cannot settle the steps that it names, none of which is paused."""
+def _refuse_settling(task: Task, command: Retry) -> Refused | None:
+    if not command.settled:
+        return None
     for name, field in command.settled.items():
         if (steps_of(task) or Steps(0)).named(name) is None:
             return unknown_step(task, name, field)
@@ -412,19 +411,9 @@ def _open(state: State, task: Task, run: TaskRun) -> None:
     if not task.spec.has_steps:
         _forget_work(state, task, run)
     state.task_opened(task)
-    lengthen_timeout(state, task)
+    timeouts.lengthen(state, task)
     if not has_kept_children:
         transitions.keep_children_until(state, task, NEVER, is_retryable=True)
-
-
-def lengthen_timeout(state: State, task: Task) -> None:
-    """Give *task* its type's present timeout if that is longer, because it may be the fix."""
-    spec, options = task.spec.plain, state.of(OptionsByType).get(task.spec.type)
-    own_ms, type_ms = spec.policy.timeout_ms, None if options is None else options.timeout_ms
-    if own_ms and type_ms and type_ms > own_ms and state.machine_version >= LONGER_TIMEOUTS_FROM:
-        submitted = spec.submitted or replaceable_values(spec)  # A repetition is compared with it.
-        policy = spec.policy._replace(timeout_ms=type_ms)
-        quota.change_spec(state, task, spec._replace(policy=policy, submitted=submitted))
 
 
 def _revive(state: State, task: Task, run: TaskRun) -> None:

@@ -85,6 +85,7 @@ def lose_delivery(state: State, task: Task, run: TaskRun) -> None:
     if verdict is not None and not ends_cancelled(task, run):
         worker = leases.take_back(state, task)
         if task.spec.plain.pauses:
+            forget_losses(run)
             pausing.pause_child(state, task, verdict, worker.id)
         else:
             transitions.finish(state, task, TaskStatus.FAILED, worker_id=worker.id, error=verdict)

@@ -12,16 +12,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from quorate.base.values.new_task import replaceable_values
 from quorate.base.values.rule_versions import (
     FAILURES_COUNTED_FROM,
+    LONGER_TIMEOUTS_FROM,
     OVERDUE_FROM,
     OVERRUNS_FROM,
 )
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.model import due_ms
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun
 from quorate.cluster.state_machine.records.workers import Worker
 from quorate.cluster.state_machine.state import State, by_timeout
 from quorate.cluster.state_machine.tasks import leases, outcomes, overruns, transitions
+from quorate.cluster.state_machine.type_options.records import OptionsByType
 
 
 def next_ms(state: State) -> int | None:
@@ -42,6 +46,16 @@ def pass_deadline(state: State) -> bool:
     else:
         make_overdue(state, task, run)
     return True
+
+
+def lengthen(state: State, task: Task) -> None:
+    """Give *task* its type's present timeout if that is longer, because it may be the fix."""
+    spec, options = task.spec.plain, state.of(OptionsByType).get(task.spec.type)
+    own_ms, type_ms = spec.policy.timeout_ms, None if options is None else options.timeout_ms
+    if own_ms and type_ms and type_ms > own_ms and state.machine_version >= LONGER_TIMEOUTS_FROM:
+        submitted = spec.submitted or replaceable_values(spec)  # A repetition is compared with it.
+        policy = spec.policy._replace(timeout_ms=type_ms)
+        quota.change_spec(state, task, spec._replace(policy=policy, submitted=submitted))
 
 
 def make_overdue(state: State, task: Task, run: TaskRun) -> None:

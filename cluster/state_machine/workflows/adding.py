@@ -62,6 +62,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     headroom,
     pausing,
     settling,
+    stated_attempts,
     step_attempts,
     step_limits,
     step_space,
@@ -139,7 +140,7 @@ def add_steps(state: State, command: AddSteps) -> Accepted | Refused:
         warning_texts.keep(state, task, command.warnings)
     outcomes.renew_session(state, task, run)
     if limit_error:
-        pausing.stop_run(state, task, limit_error)
+        cancellation.stop_run(state, task, limit_error)
     elif plan.stops or plan.replaced:
         resuming.follow_up(state, task, plan, has_siblings=bool(siblings))
     is_duplicate = not (new_steps or cancelled or plan.stops or limit_error)
@@ -181,7 +182,7 @@ def _save(
     ancestors = family.lineage(state, task) if child_tasks else []
     task_steps = steps_of(task)
     if error := _step_limit_error(state, task_steps, new_steps, len(ancestors)):
-        pausing.stop_run(state, task, error)
+        cancellation.stop_run(state, task, error)
         return Accepted(task.id, task.status)
     _add(state, task, command, new_steps, ancestors, plan.resumed)
     for new in new_steps:
@@ -330,20 +331,17 @@ def _add(
     task_steps = runs.begin(state, task, run, command.replay)
     if any(new.attempt is None for new in new_steps):  # An attempt that stays open is no progress.
         runs.advance(state, task, run, goes_on=True)
-        runs.reset_attempts(state, run)
+        outcomes.reset_attempts(state, run)
     leases.restart_timeout(state, task, run, command.untimed_ms)
     is_too_late = _has_missed_cancellation(task_steps, command)
-    known = task_steps.by_name
-    # Only a further step, on which the handler has newly decided, can be a reaction to a failure.
-    if not (command.continues or all(new.cancel or new.name in known for new in new_steps)):
-        _keep_failures(task_steps, command, is_too_late=is_too_late)
+    _keep_failures(task_steps, command, new_steps, is_too_late=is_too_late)
     adjacent_children: list[tuple[Step, NewTask]] = []  # They are added together.
     unpausable = {new.name: None for new in new_steps if not new.may_pause}
     for new in new_steps:
         if adjacent_children and new.task is None:
             children.add(state, ancestors, adjacent_children, resumed, unpausable)
             adjacent_children = []
-        step = known.get(new.name) or _step(state, new)
+        step = task_steps.by_name.get(new.name) or _step(state, new)
         step.code_version = run.code_version
         step.is_uncertain |= new.is_uncertain and task.spec.plain.replay >= THIRD_REPLAY
         is_unwanted = is_too_late and not new.compensates and step.kind is not StepKind.FUNCTION
@@ -359,7 +357,7 @@ def _add(
         elif new.error is not None:
             _fail_attempt(state, task, step, new, new.attempt)
         else:
-            options = pausing.options_of(state, task, new.attempt, may_pause=new.may_pause)
+            options = _options_of(state, task, new, new.attempt)
             _begin_attempt(state, task, step, options, command.lease_token)
             # A start gets an event only if it must wait, or has made the task a workflow. Nothing
             # else would show that the rules for workflows apply from now on.
@@ -371,8 +369,13 @@ def _add(
     task_steps.was_cut_off = False
 
 
-def _keep_failures(task_steps: Steps, command: AddSteps, *, is_too_late: bool) -> None:
+def _keep_failures(
+    task_steps: Steps, command: AddSteps, new_steps: list[NewStep], *, is_too_late: bool
+) -> None:
     """Note that the handler may have reacted to the failures so far, so a retry must keep them."""
+    # Only a further step, on which the handler has newly decided, can be a reaction to a failure.
+    if command.continues or all(new.cancel or new.name in task_steps.by_name for new in new_steps):
+        return
     if not is_too_late:
         task_steps.horizon = task_steps.ended
     elif command.replay != FIRST_REPLAY:  # It has seen at most the ends before the cancellation.
@@ -392,6 +395,11 @@ def _end_function(state: State, task: Task, step: Step, new: NewStep, content_ty
         steps.end(state, task, step, status, outcome)
     else:
         steps.add_ended(state, task, step, status, outcome)
+
+
+def _options_of(state: State, task: Task, new: NewStep, attempt: NewAttempt) -> Attempts:
+    given = Attempts(attempt.max_attempts, attempt.backoff, limits=attempt.limits)
+    return stated_attempts.options_of(state, task, given, may_pause=new.may_pause)
 
 
 def _begin_attempt(state: State, task: Task, step: Step, new: Attempts, token: int) -> None:
@@ -428,7 +436,7 @@ def _fail_attempt(state: State, task: Task, step: Step, new: NewStep, attempt: N
     if not step.added:
         step.attempts = NO_ATTEMPTS
         steps.add_open(state, task, step)
-    options = pausing.options_of(state, task, attempt, may_pause=new.may_pause)
+    options = _options_of(state, task, new, attempt)
     attempts = options.after(attempt.number, state.now.wall_ms, counts=attempt.counts)
     is_last = attempts.has_counted and attempts.failed >= attempts.max_attempts
     if attempts.pauses and (is_last or new.is_mistake):

@@ -39,8 +39,8 @@ from quorate.cluster.state_machine.workflows.steps import (
     erased_children,
     forwarding,
     holds,
-    pausing,
     resumable_children,
+    stated_attempts,
     step_losses,
     step_output,
     step_retries,
@@ -115,9 +115,9 @@ def add(
     if state.of(Maintenance).refused_types:
         pairs = [(step, new) for step, new in pairs if not _fail_refused(state, parent, step, new)]
     new_tasks = origins.recorded(state, state.of(OptionsByType).apply(_inheriting(parent, pairs)))
-    if pausing.applies_to(state, parent):
+    if stated_attempts.applies_to(state, parent):
         may_pause = [step.name not in unpausable for step, _ in pairs]
-        new_tasks = pausing.for_children(state, new_tasks, may_pause)
+        new_tasks = stated_attempts.for_children(state, new_tasks, may_pause)
     accepted, replaced = [], []
     resumed_children: list[Task] = []
     for (step, _), new in zip(pairs, new_tasks, strict=True):

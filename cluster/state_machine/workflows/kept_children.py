@@ -64,7 +64,7 @@ from quorate.cluster.state_machine.scope import Hides, all_queues
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import cancel_requests, restoring, transitions
 from quorate.cluster.state_machine.type_options.records import OptionsByType
-from quorate.cluster.state_machine.workflows import dependants, unpausing
+from quorate.cluster.state_machine.workflows import dependants
 from quorate.cluster.state_machine.workflows.records import (
     ASKS_PARENT,
     CANCELS,
@@ -81,6 +81,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     dependencies,
     family,
     steps,
+    unpausing,
 )
 
 # The most children that one `ReleaseChildren` handles, and the size of their rows.

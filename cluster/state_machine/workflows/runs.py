@@ -24,7 +24,6 @@ from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
     cancellation,
-    exceptions,
     leases,
     outcomes,
     overruns,
@@ -75,15 +74,6 @@ def advance(state: State, task: Task, run: TaskRun, *, goes_on: bool = False) ->
     if run.unstarted_by:
         outcomes.forget_unstarted(state, run)
         transitions.set_error(state, run, None)
-
-
-def reset_attempts(state: State, run: TaskRun) -> None:
-    """Give the next step all the task's attempts."""
-    run.attempts, run.failed_only_on = 0, None
-    if run.error is not None:
-        transitions.set_error(state, run, None)
-    if run.exceptions:
-        exceptions.forget(state, run)
 
 
 def _described(command: Suspend) -> dict[str, Any]:
@@ -196,7 +186,7 @@ def restart(state: State, command: Restart) -> Accepted | Refused:
     step_output.restarted(state, run)
     headroom.repay(state, task)
     attempt = run.attempts + 1
-    reset_attempts(state, run)
+    outcomes.reset_attempts(state, run)
     run.worker_id = None
     transitions.move(state, task, PENDING, transitions.next_sort_key(state, task.spec.priority))
     state.emit_event("restarted", task, worker_id, attempt)

@@ -98,7 +98,7 @@ class TaskSpec(NamedTuple):
     # None: the submitter has not said.
     implicit: tuple[str, ...] | None = None
     is_at_most_once: bool = False  # Only the state machine sets it: see `tasks/at_most_once.py`.
-    pauses: bool = False  # Only the state machine sets it: see `workflows/steps/pausing.py`.
+    pauses: bool = False  # Only the state machine sets it: see `stated_attempts.py`.
 
     @classmethod
     def of_plain(cls, values: Iterable[Any]) -> TaskSpec:

@@ -374,7 +374,7 @@ DECLARATIONS_FROM: Final = 12
 # A cancelled workflow says if a step has completed in spite of that
 # (`workflows/steps/late_steps.py`).
 LATE_STEPS_FROM: Final = 12
-# A resumed task gets the timeout of its type if that is longer (`tasks/retries.py`).
+# A resumed task gets the timeout of its type if that is longer (`tasks/timeouts.py`).
 LONGER_TIMEOUTS_FROM: Final = 12
 # `RunNow` also ends a delay (`tasks/running_now.py`).
 ENDED_DELAYS_FROM: Final = 12
@@ -389,7 +389,7 @@ SIXTH_REPLAY_FROM: Final = 13
 KEPT_CHECKPOINTS_FROM: Final = 13
 # Only a resume by id starts a task again that was cut off (`tasks/at_most_once.py`).
 CUT_OFF_FROM: Final = 13
-# A filter can select paused tasks, and a resume can fail a step (`workflows/unpausing.py`).
+# A filter can select paused tasks, and a resume can fail a step (`workflows/steps/unpausing.py`).
 PAUSED_STEPS_FROM: Final = 13
 # A cancel does not wake a dead letter that has begun to compensate (`tasks/cancel_requests.py`).
 UNSEEN_CANCELS_FROM: Final = 13

@@ -68,7 +68,7 @@ from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once
 from quorate.cluster.state_machine.uploads.queries import read_whole
 from quorate.cluster.state_machine.workflows import endings
-from quorate.cluster.state_machine.workflows.steps import pausing
+from quorate.cluster.state_machine.workflows.steps import stated_attempts
 from quorate.gateway.access.roles import Role, queues_with
 from quorate.gateway.responses.options import omitted_retries
 from quorate.gateway.responses.tasks import serialize_task
@@ -603,7 +603,7 @@ def _submission(machine: StateMachine, task: Task, twins: Twins) -> Object:
         fields["run_at"] = None  # While it waited, a newer task of its key could overtake it.
     spec = task.spec.plain
     # The cluster may lack the options of the type, so keep what they have stated.
-    is_stated = spec.is_at_most_once or pausing.is_stated(machine.state, spec, task.extras)
+    is_stated = spec.is_at_most_once or stated_attempts.is_stated(machine.state, spec, task.extras)
     if not is_stated and "max_attempts" in omitted_retries(spec):
         fields["max_attempts"] = None
     options = {name: fields[name] for name in _COPIED if fields.get(name) is not None}

@@ -21,7 +21,7 @@ from quorate.cluster.state_machine.output import appending
 from quorate.cluster.state_machine.records.sources import Source, Sources
 from quorate.cluster.state_machine.records.steps import StepOutcome, Steps, children_of
 from quorate.cluster.state_machine.scheduling.commands import Register
-from quorate.cluster.state_machine.tasks import cancellation, leases, retries, transitions
+from quorate.cluster.state_machine.tasks import cancellation, leases, outcomes, retries, transitions
 from quorate.cluster.state_machine.tasks.commands import Accepted, Retry, Wake
 from quorate.cluster.state_machine.workflows import (
     adding,
@@ -99,7 +99,7 @@ def field_bug(
 # Saved steps.
 
 skip_bug(step_counts, "renew_keys", "step-keys-reused", "a discarded step gets a new step key")
-skip_bug(runs, "reset_attempts", "attempts-not-reset", "attempts count anew after a step")
+skip_bug(outcomes, "reset_attempts", "attempts-not-reset", "attempts count anew after a step")
 skip_bug(leases, "restart_timeout", "timeouts-not-reset", "a timeout counts anew after a step")
 field_bug(Register, "any-worker-replays", "only suitable workers get steps", runs_steps=True)
 _LESSON = LESSONS["leases-without-steps"]  # An experiment has this bug too.

@@ -40,7 +40,6 @@ from quorate.cluster.state_machine.scope import Hides, UsesQueue, no_queue
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import at_most_once, retries
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.workflows import unpausing
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     dependencies,
@@ -50,6 +49,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_keys,
     step_losses,
     step_roles,
+    unpausing,
 )
 from quorate.cluster.state_machine.workflows.steps.child_retries import Path, Relatives
 from quorate.cluster.state_machine.workflows.steps.step_roles import name_of

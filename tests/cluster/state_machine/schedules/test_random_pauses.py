@@ -8,10 +8,9 @@ import random
 import pytest
 
 from quorate.base.values.new_task import NO_EXTRAS
-from quorate.cluster.state_machine.schedules import paused_runs
 from quorate.cluster.state_machine.scheduling.commands import Offer, Register
 from quorate.cluster.state_machine.tasks import transitions
-from quorate.cluster.state_machine.workflows.steps import pausing
+from quorate.cluster.state_machine.workflows.steps import paused_runs, pausing
 from tests.cluster.state_machine.schedules.test_paused_runs import Nightly
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, LargeDriver, saved
 from tests.cluster.state_machine.workflows.functions import raised

@@ -11,7 +11,7 @@ from quorate.base.values.step_values import StepStatus
 from quorate.cluster.state_machine.model import FAILED
 from quorate.cluster.state_machine.records import pauses
 from quorate.cluster.state_machine.tasks import transitions
-from quorate.cluster.state_machine.workflows import resuming, unpausing
+from quorate.cluster.state_machine.workflows import resuming
 from quorate.cluster.state_machine.workflows.steps import (
     compensations,
     erased_children,
@@ -24,6 +24,7 @@ from quorate.cluster.state_machine.workflows.steps import (
     step_pages,
     step_retries,
     steps,
+    unpausing,
 )
 from quorate.worker import handler
 from quorate.worker.steps import versions

@@ -2,7 +2,7 @@
 
 A resume that names paused steps gives them their results, or fails them, and leaves the other
 pauses alone. Any other resume tries all paused steps again, also those of the descendants.
-`steps/pausing.py` says when a step pauses.
+`pausing.py` says when a step pauses.
 """
 
 from __future__ import annotations
@@ -18,9 +18,8 @@ from quorate.cluster.state_machine.records import pauses
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step, StepOutcome, Steps
 from quorate.cluster.state_machine.records.tasks import Task, steps_of
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import outcomes, retries, transitions
+from quorate.cluster.state_machine.tasks import outcomes, timeouts, transitions
 from quorate.cluster.state_machine.tasks.commands import Retry
-from quorate.cluster.state_machine.workflows import runs
 from quorate.cluster.state_machine.workflows.records import UNPAUSES, KeptChildren, Release
 from quorate.cluster.state_machine.workflows.steps import settling, step_attempts, steps
 from quorate.cluster.state_machine.workflows.steps.child_retries import Relatives
@@ -38,17 +37,16 @@ def named_pauses(task: Task, command: Retry) -> dict[str, Step]:
     }
 
 
-def refusal(task: Task, command: Retry) -> Refused | None:
-    """Why *command* cannot resume a task that has a pause."""
+def check(task: Task, command: Retry) -> Retry | Refused:
+    """Unless *command* is refused, the rest of it, which `settling.py` must still check."""
     ended = named_pauses(task, command)
     if obstacle := _obstacle(task, command, ended):
         return Refused(Refusal.NOT_RETRYABLE, f"task {task.id} {obstacle}")
-    others = _without(command, ended)
-    return retries.refuse_settling(task, others) if others.settled else None
+    return _without(command, ended)
 
 
 def carry_out(state: State, relatives: Relatives, task: Task, command: Retry) -> Refused | None:
-    """Resume a task for which there is no `refusal`, unless the results find no space."""
+    """Resume a task that has passed its checks, unless the results find no space."""
     if refused := settling.refuse_results(state, command):
         return refused
     ended, content_type = named_pauses(task, command), command.content_type or payloads.JSON
@@ -75,8 +73,8 @@ def try_again(state: State, task: Task) -> None:
     run, functions = transitions.run_of(state, task), pauses.paused_steps(task)
     steps.spend(state, steps.STEPS_A_UNIT * len(functions))
     if task.status is BLOCKED:
-        retries.lengthen_timeout(state, task)
-        runs.reset_attempts(state, run)
+        timeouts.lengthen(state, task)
+        outcomes.reset_attempts(state, run)
     if pauses.is_paused_child(task):
         steps.wake(state, task)
     for step in functions:
@@ -134,7 +132,7 @@ def _end_pauses(
     settling.warn(state, task, settling.GAVE, given)
     settling.warn(state, task, "has failed", [step for step in ended.values() if step not in given])
     if task.status is BLOCKED:
-        runs.reset_attempts(state, transitions.run_of(state, task))
+        outcomes.reset_attempts(state, transitions.run_of(state, task))
     for name, step in ended.items():
         if (
             step.status is not OPEN
