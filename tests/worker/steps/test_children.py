@@ -152,7 +152,7 @@ def test_a_failed_child_that_is_caught_fails_no_test(quorate_cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize("child", [mistyped, mistyped_in_process])
 def test_a_result_of_the_wrong_type_fails_the_child_as_it_does_in_a_test(quorate_cluster, child):
-    @task("flow")
+    @task("flow", max_attempts=4)
     def flow(context):
         try:
             return context.step("child", child).result()
