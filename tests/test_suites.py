@@ -81,6 +81,16 @@ def test_a_marker_that_no_check_would_find_is_refused(tmp_path):
     assert "no check would find test_it.py::test_it[2]" in run(tmp_path, files).stderr
 
 
+@pytest.fixture
+def _failures_are_reported(tmp_path):
+    assert run(tmp_path, {"test_it.py": "def test_it(): assert False"}).returncode == 1
+
+
+@pytest.mark.usefixtures("_failures_are_reported")
+def test_no_plugin_of_ours_swallows_a_failure():
+    """A fixture asserts this, because such a plugin would also swallow this function's failure."""
+
+
 def test_an_unknown_suite_is_refused(tmp_path):
     assert "unknown suite 'fast'" in run(tmp_path, FILES, "--suite=quick,fast").stderr
 

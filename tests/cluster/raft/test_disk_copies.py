@@ -90,6 +90,15 @@ def test_what_is_remembered_is_there_after_a_restart(tmp_path: Path) -> None:
     assert again.records()[1:] == memory.records()[1:]
 
 
+def test_the_former_end_of_a_log_is_due_to_be_saved(tmp_path: Path) -> None:
+    memory = load(Directory(tmp_path), DISK, start="a")
+    memory.pack()
+
+    memory.set_former_end((4, 70))
+
+    assert memory.is_changed
+
+
 def test_a_damaged_file_is_begun_anew(tmp_path: Path) -> None:
     storage = Directory(tmp_path)
     load(storage, DISK, start="a")
