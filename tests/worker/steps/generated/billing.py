@@ -143,6 +143,13 @@ def violations_of_outages(ledger):
         yield from (("paid out unpaid", customer) for customer in customers - charges.keys())
 
 
+def unfinished_refunds(ledger):
+    """At the end, the last step of each compensation that has begun has had its effect."""
+    begun = {each.work.undoes for each in ledger.calls if each.work.undoes}
+    done = {each.work.undoes for each in ledger.calls if each.has_effect and not each.work.left}
+    return [("half refunded", saga) for saga in sorted(begun - done)]
+
+
 def _after_cancel(ending, charges, root, last_runs):
     """A handler that has compensated for a failure raises that failure, and never the cancel."""
     committed = {saga for run in last_runs for saga in run.committed}

@@ -93,6 +93,7 @@ class Responder(User):
                 break
             await self._repair(self._dice.choice(paused))
         ledger.verdicts += [("waits unseen", f"{e['id']} is {e['status']}") for e in unfinished]
+        ledger.verdicts += billing.unfinished_refunds(ledger)
         if not any(each.ending == "refusal" for each in ledger.calls):
             ledger.verdicts += billing.violations(ledger)
 
