@@ -83,7 +83,9 @@ def test_a_marker_that_no_check_would_find_is_refused(tmp_path):
 
 @pytest.fixture
 def _failures_are_reported(tmp_path):
-    assert run(tmp_path, {"test_it.py": "def test_it(): assert False"}).returncode == 1
+    files = {"test_it.py": "def test_it(): assert False"}
+
+    assert run(tmp_path, files, "-p", "quorate.testing.pytest_plugin").returncode == 1
 
 
 @pytest.mark.usefixtures("_failures_are_reported")
