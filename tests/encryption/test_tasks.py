@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import Context, Encrypted, EncryptionError, RequestRefused, task
-from quorate.worker.steps.matching import given, inputs
+from quorate.worker.steps.matching import inputs
 from tests.encryption import bank
 from tests.encryption.judge import KEY, MARKER, NEW_KEY, WRONG_KEY, sealed, shows
 from tests.waiting import until
@@ -244,7 +244,8 @@ def test_a_guess_cannot_be_tested_against_the_digests(quorate_cluster, hint, is_
     handle.result(timeout=60)
 
     guess = (len, ("1234",), {})
-    usual = given.digest(handle.id, (None, *guess[1:]), frozenset())
+    text = inputs.Serializer(is_exact=False).text("1234")
+    usual = inputs.hashed(f"{handle.id} {text},*", inputs.USUAL_DIGEST_BYTES)
     digests = [usual, inputs.exact_digest(handle.id, guess)[0]]
     assert [each in str(handle.steps()) for each in digests] == [is_guessed] * 2
 
