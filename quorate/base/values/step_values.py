@@ -59,6 +59,7 @@ DEPENDENCY_PREFIX: Final = "dependency:"
 TIMER_PREFIX: Final = "timer:"  # Of a sleep that stands for a timeout in the handler's own code.
 TIMEOUT_PREFIX: Final = "timeout:"  # Of a sleep that limits the wait for a signal.
 BEGUN_PREFIX: Final = "begun:"  # Of what a retry leaves of a step that no run may pass by.
+RAISED: Final = " was raised"  # Ends the cause of a failure that is the handler's own exception.
 PATCH_PREFIX: Final = "patch:"  # Of the saved result of `context.patched`.
 NOTE_PREFIX: Final = "note:"  # Of a step in which an adapter keeps a fact for later runs.
 SKIPPED_PREFIX: Final = "skipped:"  # Such a step says that no run needs to wait for earlier ones.

@@ -266,6 +266,8 @@ class _Resume:
         start = self._options.get("from_step")
         if (start or "past" in self._options) and not is_refused:
             return
+        if not group["resumed"]:
+            yield from settling.way_to_finish(group)
         is_forward = bool(start and self._options["keep_keys"])
         step = start if is_forward else group["forward_from"]
         if step and (group["group"] or not self._selection):  # Filters need a group.

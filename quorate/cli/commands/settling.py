@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import click
 
+from quorate.base.values.step_values import RAISED
 from quorate.cli.commands.filters import advised_resume
 from quorate.cli.commands.options import json_value
 from quorate.protocol import types
@@ -79,6 +80,16 @@ def as_arguments(given: dict[str, Any]) -> Iterator[str]:
         yield from ("--result", step, "JSON")
     for step in given["accept"]:
         yield from ("--accept", step)
+
+
+def way_to_finish(group: types.ResumeGroup) -> Iterator[str]:
+    """The plain resume of workflows that have compensated, and then raised their own exception.
+
+    Only the user knows whether that was meant, or was a bug that has skipped a compensation.
+    """
+    if group["compensations"] and any(cause.endswith(RAISED) for cause in group["causes"]):
+        command, each = advised_resume(group["example"]), ", for each id" * (group["count"] > 1)
+        yield f"  FIRST, if that exception has skipped a compensation, finish it{each}: {command}"
 
 
 def ways_past(group: types.ResumeGroup, flags: list[str], to: str) -> Iterator[str]:

@@ -96,6 +96,30 @@ def test_the_advice_of_errors_resumes_with_the_old_keys_and_names_the_rest(shop,
     assert shop.statuses(handles) == ["completed", "blocked", "blocked"]
 
 
+def test_the_first_advice_after_a_bug_between_compensations_finishes_them(quorate_cluster, run):
+    release = {}
+
+    @task("checkout", max_attempts=1)
+    async def checkout(context: Context) -> None:
+        try:
+            await context.step("ship", int, "street")
+        except StepFailed:
+            await context.step("recall", str)
+            await context.step("refund", release["refund"])
+            raise
+
+    quorate_cluster.serve(checkout)
+    handle = checkout.submit()
+    quorate_cluster.run_until_idle(raise_failures=False)
+    release["refund"] = str
+
+    first, *_others = commands_in(run("quorate resume --all").stderr)
+    assert run(first).returncode == 0
+    quorate_cluster.run_until_idle(raise_failures=False)
+
+    assert [step["name"] for step in handle.steps()] == ["ship#1", "recall#1", "refund#1"]
+
+
 def test_the_preview_has_all_steps_compensations_and_signals(shop, run):
     (handle,) = shop.fail(["refund", "release"])
 

@@ -22,6 +22,7 @@ from quorate.base.values.step_values import (
     BEGUN_PREFIX,
     CANCEL,
     OPEN,
+    RAISED,
     SETTLED_MAX,
     THIRD_REPLAY,
     TIMEOUT_PREFIX,
@@ -176,7 +177,7 @@ def causes_of(task: Task) -> list[str]:
     causes = {f"{step_label(name)} {verb}": None for name, verb in ends}
     raised = _EXCEPTION.match(task.run.error or "") if task.run else None
     if raised and task.spec.has_steps and not raised[0].endswith(_OF_TRIGGERS):
-        causes[f"{raised[0]} was raised"] = None
+        causes[raised[0] + RAISED] = None
     return list(causes)
 
 
