@@ -19,7 +19,7 @@ from typing import Any
 from quorate.base.errors import NoQuorum
 from quorate.base.system import signals
 from quorate.base.system.clocks import monotonic_seconds
-from quorate.base.values.constants import OVERRUN_SECONDS_MAX, PLACES_MAX
+from quorate.base.values.constants import ASYNC_SLOTS, OVERRUN_SECONDS_MAX, PLACES_MAX
 from quorate.client.credentials import Credentials
 from quorate.client.declarations import Declaration
 from quorate.client.defaults import cluster_of_worker
@@ -47,6 +47,7 @@ from quorate.worker.runs import hung_runs
 from quorate.worker.runs.blocked_runs import BlockedRuns
 from quorate.worker.runs.contexts import RunListener
 from quorate.worker.runs.decimals import copy_decimal_context, has_decimal_context
+from quorate.worker.runs.default_executor import with_more_threads
 from quorate.worker.runs.handler_threads import HandlerThreads
 from quorate.worker.runs.large_values import LargeValues, has_large_results, without_steps
 from quorate.worker.runs.open_resources import Resources, WorkerResources, stop_requested
@@ -180,7 +181,10 @@ class _Runner(SessionDriver):
         )
         credentials.mask_as_own()
         super().__init__(describe(self._handlers, settings), urls, credentials)
-        self._resources = WorkerResources(resources, on_failure=self.stop_by_itself)
+        self._runs_max = self._slots + (ASYNC_SLOTS if self._async_types else 0)
+        self._resources = WorkerResources(
+            resources, on_failure=self.stop_by_itself, is_shared=self._runs_max > 1
+        )
         self._user_middleware = in_running_order(middleware)
         self._processes = Processes(
             settings.name,
@@ -228,7 +232,7 @@ class _Runner(SessionDriver):
         restarts = (
             restarter.including(self._drain_to_restart) if restarter else contextlib.nullcontext()
         )
-        with LOGGER_HANDLE, POOL_SUBMIT, restarts:
+        with LOGGER_HANDLE, POOL_SUBMIT, restarts, with_more_threads(self._runs_max):
             await (self._run_burst() if self._settings.burst else self._run())
 
     async def _run_burst(self) -> None:

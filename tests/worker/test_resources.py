@@ -6,8 +6,11 @@ import asyncio
 import sys
 from contextlib import asynccontextmanager, contextmanager
 from types import ModuleType
+from unittest.mock import Mock
 
 import pytest
+from sqlalchemy.ext.asyncio import AsyncSession
+from sqlalchemy.orm import Session
 
 from quorate import Client, Context, TaskFailed, Worker, WorkerSettings, middleware, resource, task
 from quorate.base.errors import ConfigurationError, ResourceFailed
@@ -293,3 +296,32 @@ def test_importing_everything_leaves_the_queue_of_the_standard_library():
     )
 
     assert (names["Queue"].__module__, names["Ours"]("images").name) == ("queue", "images")
+
+
+def yielding(value):
+    @resource
+    def sessions():
+        yield value
+
+    return sessions
+
+
+@pytest.mark.parametrize("kind", [Session, AsyncSession, type("OwnSession", (Session,), {})])
+async def test_a_session_that_runs_would_share_is_refused(quorate_cluster, kind):
+    with pytest.raises(ResourceFailed, match=r"yields a database session.*yield a sessionmaker"):
+        await worker_of(quorate_cluster.url, yielding(kind())).run()
+
+
+@pytest.mark.parametrize(("value", "slots"), [(Session(), 1), (Mock(spec=Session), 4)])
+async def test_a_session_may_serve_one_slot_and_a_mock_any(quorate_cluster, value, slots):
+    sessions = yielding(value)
+
+    @task("uses")
+    def uses(context: Context) -> bool:
+        return context.get(sessions) is value
+
+    async with (
+        Client() as client,
+        working(quorate_cluster.url, uses, resources=[sessions], slots=slots),
+    ):
+        assert await (await client.submit(uses)) is True

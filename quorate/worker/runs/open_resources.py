@@ -25,6 +25,10 @@ _UNNEEDED = (
     ". If this worker does not need it, move the resource and the tasks that use it to a module of"
     " their own. A worker whose --queues have none of that module's tasks does not open it"
 )
+_SESSIONS = {
+    ("sqlalchemy.orm.session", "Session"),
+    ("sqlalchemy.ext.asyncio.session", "AsyncSession"),
+}
 
 # The resources to open, or a mapping of each resource to the value or resource that replaces it.
 Resources = Iterable[OffersResource] | Mapping[Resource[Any], object]
@@ -37,8 +41,12 @@ stop_requested: contextvars.ContextVar[asyncio.Event] = contextvars.ContextVar("
 class WorkerResources:
     """The resources of a worker. Leaving the context manager closes them, in reverse order."""
 
-    def __init__(self, resources: Resources, *, on_failure: Callable[[], None]) -> None:
+    def __init__(
+        self, resources: Resources, *, on_failure: Callable[[], None], is_shared: bool = False
+    ) -> None:
         """*on_failure* is called if an open resource fails, for example in a background task.
+
+        *is_shared* says that several runs may use a value at the same time.
 
         Raises:
             TypeError: an item is not a resource.
@@ -58,7 +66,7 @@ class WorkerResources:
                 self._sources[resource] = item if type(item) is Deferred else resource
         self.deferred = {key for key, source in self._sources.items() if type(source) is Deferred}
         self.values: dict[Resource[Any], Any] = _Values(self._open_deferred)
-        self._on_failure = on_failure
+        self._on_failure, self._is_shared = on_failure, is_shared
         self._holders: list[_Holder] = []
         self._lock = threading.Lock()  # Handlers ask for deferred resources on their threads.
         self._openings: dict[Resource[Any], concurrent.futures.Future[Any]] = {}
@@ -88,7 +96,7 @@ class WorkerResources:
                 continue
             if isinstance(source, Resource):
                 self._holders.append(_Holder(source, self._on_failure, is_at_start=True))
-                self.values[resource] = await self._holders[-1].opened()
+                self._offer(resource, await self._holders[-1].opened())
             elif resource not in self.deferred:
                 self.values[resource] = source
 
@@ -112,8 +120,17 @@ class WorkerResources:
             if resource.is_async:
                 raise error  # `_Holder` has made it a `ResourceFailed` already.
             raise _failure(resource, "could not be opened", error)
-        self.values[resource] = opening.result()
+        self._offer(resource, opening.result())
         return opening.result()
+
+    def _offer(self, resource: Resource[Any], value: object) -> None:
+        if self._is_shared and _is_session(value):
+            raise ResourceFailed(
+                f"the resource {resource.name} yields a database session, so one task's rollback or"
+                " commit would also be that of the others: yield a sessionmaker, and open a session"
+                " in each handler"
+            )
+        self.values[resource] = value
 
     def _begin_opening(self, resource: Resource[Any]) -> concurrent.futures.Future[Any]:
         # A plain resource opens without the event loop, because the caller may be blocking that.
@@ -300,6 +317,11 @@ class _OnThread:
             (self._closed if self.opened.done() else self.opened).set_exception(error)
         else:
             self._closed.set_result(None)
+
+
+def _is_session(value: object) -> bool:
+    """By its real class, so that a test's mock is none."""
+    return any((kind.__module__, kind.__name__) in _SESSIONS for kind in type(value).__mro__)
 
 
 def _exit(resource: Resource[Any], manager: Any) -> None:
