@@ -209,10 +209,11 @@ class HandlerRun:
         return True
 
     def _release_thread(self, thread: HandlerThread, work: asyncio.Future[Any]) -> None:
-        """Reuse the thread only if the run has completed: others may leave work half done on it."""
+        """Reuse a clean thread, unless its run was cut short, and may have left work half done."""
         self._thread = None
-        is_clean = thread.is_clean and not self._is_stopped and type(work.result()) is Completed
-        if is_clean and self._threads is not None:
+        may_reuse = thread.is_clean and not self._is_stopped
+        is_whole = may_reuse and (work.exception() is not None or type(work.result()) is Completed)
+        if is_whole and self._threads is not None:
             self._threads.keep(thread, self.context)
         else:
             thread.end()

@@ -2,7 +2,7 @@
 
 A thread is therefore used again, but only for the same type and tenant, and only if it is *clean*:
 the run has left no state on it (`thread_state.py`). Any other thread ends, which frees that state.
-With `keep_thread=True`, every run that returns counts as clean.
+With `keep_thread=True`, every run that returns or raises counts as clean.
 
 A clean thread also ends its run and starts the next, without waiting for the event loop.
 """
@@ -71,7 +71,8 @@ class HandlerThread(threading.Thread):
             settle, value = job.future.set_result, job.variables.run(job.work)
             is_clean = state is not None and (job.keeps_state or state.is_unchanged())
         except BaseException as error:  # noqa: BLE001 - Any exception fails the attempt.
-            settle, value, is_clean = job.future.set_exception, error, False
+            settle, value = job.future.set_exception, error
+            is_clean = state is not None and job.keeps_state
         if os.getpid() != self._pid:  # The handler has forked. With uvloop, a return could crash.
             os._exit(_exit_status(value))
         self.is_clean = is_clean
@@ -116,7 +117,7 @@ class HandlerThreads:
             return self._remove(key, threads) if threads else HandlerThread(may_be_kept=True)
 
     def keep(self, thread: HandlerThread, context: Context) -> None:
-        """Take back the thread on which the run of *context* has returned, which must be clean."""
+        """Take back the thread on which the run of *context* has ended, which must be clean."""
         with self.lock:
             self._capacity -= 1
             self._idle.setdefault((context.type, context.tenant), []).append(thread)

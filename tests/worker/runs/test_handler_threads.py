@@ -30,10 +30,10 @@ by_thread = weakref.WeakKeyDictionary()
 class Traces:
     """The threads on which the handlers have run, in order."""
 
-    def __init__(self):
+    def __init__(self, **options):
         self.threads = []
 
-        @task("first", max_attempts=1)
+        @task("first", max_attempts=1, **options)
         def first(fails: bool = False):
             self.threads.append(threading.current_thread())
             assert not fails
@@ -69,6 +69,16 @@ def test_the_thread_of_a_run_that_raised_ends(quorate_cluster):
 
     assert traces.pattern() == [0, 0, 2]
     until(lambda: not traces.threads[0].is_alive())
+
+
+def test_a_kept_thread_survives_an_exception(quorate_cluster):
+    traces = Traces(keep_thread=True)
+    quorate_cluster.serve(traces.first)
+
+    ends = [traces.first.submit(fails).ended(timeout=WAIT) for fails in (False, True, False)]
+
+    assert [each["status"] for each in ends] == ["completed", "failed", "completed"]
+    assert traces.pattern() == [0, 0, 0]
 
 
 def test_the_thread_of_a_run_that_was_stopped_ends(quorate_cluster):
