@@ -5,6 +5,7 @@ import pytest
 from quorate.base.values.new_task import LEFT_OUT_BITS, Backoff, TypeOptions
 from quorate.base.values.step_values import FIFTH_REPLAY, PAUSING_ATTEMPTS
 from quorate.cluster.state_machine.flow_control.commands import SetLimit
+from quorate.cluster.state_machine.read_only import symptoms
 from quorate.cluster.state_machine.records.error_filters import ErrorFilter
 from quorate.cluster.state_machine.records.settings import LimitSettings
 from quorate.cluster.state_machine.scheduling.commands import BeginTerm, SetTypeOptions
@@ -13,6 +14,7 @@ from quorate.cluster.state_machine.tasks.commands import Cancel, Fail, RunNow, W
 from quorate.cluster.state_machine.tasks.outcomes import UNSTARTED_MAX
 from quorate.cluster.state_machine.workflows import adding
 from quorate.cluster.state_machine.workflows.commands import AddSteps, NewStep
+from tests.cluster.state_machine.forms import sources_only
 from tests.cluster.state_machine.scheduling.test_dropped_leases import drop
 from tests.cluster.state_machine.workflows.conftest import DAY_MS, JSON, LEASE_MS, new, saved, sleep
 from tests.cluster.state_machine.workflows.functions import begun, raised, undoing
@@ -295,6 +297,17 @@ def test_a_child_pauses_if_its_step_names_a_limit_that_has_got_a_concurrency(dri
     assert (driver.ends("a"), driver.ends("c")) == ({"c": "open"}, {"charge#1": "completed"})
 
 
+def test_the_metric_counts_paused_tasks_until_they_are_resumed(driver):
+    driver.pause("a")
+    driver.pause("b")
+    assert symptoms.paused_tasks(driver.machine.state) == {("default", "a"): 1, ("default", "b"): 1}
+
+    driver.do(resume("a"))
+
+    assert symptoms.paused_tasks(driver.machine.state) == {("default", "b"): 1}
+
+
+@sources_only
 def test_a_child_pauses_if_it_has_too_many_steps(driver, monkeypatch):
     monkeypatch.setattr(adding, "STEPS_MAX", 1)
     driver.block("a", unstated("c"))
