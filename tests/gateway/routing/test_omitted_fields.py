@@ -26,6 +26,7 @@ FILTERS = {
     *("status", "queue", "type", "worker", "code_version", "schedule", "tenant", "key", "origin"),
     *("parent", "signal", "needs_limit", "created_after", "created_before", "finished_after"),
     *("finished_before", "meta", "text", "error", "error_group", "error_variant", "arguments"),
+    "paused",
 }
 ACTIONS = ("retry_tasks", "cancel_tasks", "wake_tasks", "run_tasks_now", "resume_tasks")
 # The optional fields for which null differs from leaving them out.
