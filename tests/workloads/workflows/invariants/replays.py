@@ -91,7 +91,9 @@ class ReplayPromises:
             step = new.steps[sent.name]
             if (step.inputs, step.compensates) != (sent.inputs, sent.compensates):
                 yield "an accepted step is stored", f"{old.id}: {step}"
-            if sent.compensates and not sent.cancel and step.status is StepStatus.CANCELLED:
+            is_of_resumed = sent.name in old.resumable and sent.name in new.lasting
+            is_cancelled = step.status is StepStatus.CANCELLED and not is_of_resumed
+            if sent.compensates and not sent.cancel and is_cancelled:
                 yield _SPARED, f"{step.name} of {old.id}"
 
 
