@@ -60,7 +60,7 @@ class StartPromises:
     ) -> Iterator[Finding]:
         if is_cut_off:
             self._cut_off.add(number)
-        elif event.kind == "ready" and number in self._cut_off:
+        elif event.kind in ("ready", "blocked") and number in self._cut_off:
             self._cut_off.remove(number)
             if not any(isinstance(command, Retry | RunSchedule) for command, _ in replies):
                 yield NAMED, f"{event.task_id}"
