@@ -204,8 +204,19 @@ class Handle(Generic[R]):
             return await self._ended(seconds)
 
     async def _ended(self, timeout: float | None) -> types.Task:  # noqa: ASYNC109 - As in `result`.
-        if timeout is None:
-            return await self._ended_at_any_time()
+        if timeout is not None:
+            return await self._ended_within(timeout)
+        on_wait = on_wait_of_test() if current_run.get() is None else None
+        usual = WAIT_SECONDS if on_wait is None else min(WAIT_SECONDS, TEST_WAIT_SECONDS)
+        wait, is_warned = usual, False
+        while (task := await self._read_task(wait))["status"] not in FINAL:
+            is_warned = is_warned or warn_if_stuck(task)
+            if on_wait is not None and on_wait is on_wait_of_test():  # The test may have ended.
+                sooner = await asyncio.to_thread(on_wait, self.id)
+                wait = sooner or usual
+        return task
+
+    async def _ended_within(self, timeout: float) -> types.Task:  # noqa: ASYNC109 - As in `result`.
         status, why = "has an unknown status", ""
         try:
             async with asyncio.timeout(timeout + LATE_SECONDS):
@@ -217,17 +228,6 @@ class Handle(Generic[R]):
             message = f"task {self.id} {status} after {timeout:g} seconds{why}"
             raise TimeoutError(message) from error
         raise TimeoutError(f"task {self.id} {status} after {timeout:g} seconds{why}")
-
-    async def _ended_at_any_time(self) -> types.Task:
-        on_wait = on_wait_of_test() if current_run.get() is None else None
-        usual = WAIT_SECONDS if on_wait is None else min(WAIT_SECONDS, TEST_WAIT_SECONDS)
-        wait, is_warned = usual, False
-        while (task := await self._read_task(wait))["status"] not in FINAL:
-            is_warned = is_warned or warn_if_stuck(task)
-            if on_wait is not None and on_wait is on_wait_of_test():  # The test may have ended.
-                sooner = await asyncio.to_thread(on_wait, self.id)
-                wait = sooner or usual
-        return task
 
     async def _read_task(self, wait: float, *, patience_seconds: float | None = None) -> types.Task:
         """Wait up to *wait* seconds for the task to end, and return the task in any case.
