@@ -182,6 +182,12 @@ class SimulatedLoop:
                 error = task.exception()
                 self.call_exception_handler({"message": "a task failed", "exception": error})
 
+    def get_task_factory(self) -> None:
+        """It has none."""
+
+    def set_default_executor(self, _executor: object) -> None:
+        """Ignore the pool, because the default executor is never busy."""
+
     def run_in_executor(
         self, executor: object, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
