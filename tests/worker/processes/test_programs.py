@@ -353,7 +353,12 @@ def test_a_program_that_the_stop_signal_reaches_is_interrupted(host, status, ord
     for pid in processes:
         processes += children_of(pid)
 
+    # No worker could know of a stop if it saw the program's end before any other process has got
+    # the signal. So it is frozen meanwhile, in case this loop loses its processor.
+    worker.send_signal(signal.SIGSTOP)
     for pid in processes[::order]:
+        if pid == worker.pid:
+            worker.send_signal(signal.SIGCONT)
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
 
