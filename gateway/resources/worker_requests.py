@@ -280,6 +280,7 @@ def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Reg
     fields = problems.parse(REGISTRATION, body)
     worker_id = fields.get(WORKER_ID, "") or new_id()
     types = distinct(fields[TYPES])
+    command = type_options_of(fields.get(OPTIONS, {}), defaults)
     session = Register(
         worker_id=worker_id,
         name=fields.get(NAME, worker_id),
@@ -296,8 +297,8 @@ def registration_of(body: object, defaults: SubmitDefaults, *, node: str) -> Reg
         is_round_robin=fields[ROUND_ROBIN],
         reports_starts=fields[STARTS],
         async_types=distinct(fields[ASYNC_TYPES]),
+        once_types=tuple(each.type for each in command.options if each.max_attempts == 1),
     )
-    command = type_options_of(fields.get(OPTIONS, {}), defaults)
     return Registration(session, command if command.types else None)
 
 

@@ -10,6 +10,7 @@ from quorate.base.values.constants import (
     ASYNC_SLOTS,
     WORKER_TYPES_MAX,
 )
+from quorate.base.values.rule_versions import ONCE_TYPES_FROM
 from quorate.cluster.state_machine.read_only.problems.remaining import CountRemaining, Remaining
 from quorate.cluster.state_machine.scheduling.commands import (
     Drain,
@@ -106,6 +107,8 @@ async def list_workers(call: Call, page: PageRequest[int]) -> Reply[types.Worker
 async def register(call: Call, registration: Registration) -> Reply[types.Session]:
     """Register a worker, which starts its session."""
     session, options = registration
+    if call.service.rules < ONCE_TYPES_FROM:
+        session = replace(session, once_types=())
     allowed = None if options is None else allowed_for_worker(call, options)
     async with registering(call.service.replica, allowed, session.worker_id):
         committed = await call.service.propose(session)

@@ -97,6 +97,12 @@ async def test_a_session_gains_the_abilities_that_its_worker_repeats(http):
     assert (worker["steps"], worker["large"], worker["replay"]) == (True, True, 3)
 
 
+async def test_the_types_with_one_attempt_stay_out_of_the_log(http, replica):
+    _, session = await call(http, "POST", "/workers", options={"t": {"max_attempts": 1}})
+
+    assert replica.machine.state.tables.workers[session["worker_id"]].once_types == ()
+
+
 async def test_a_stored_interval_keeps_its_times_until_they_are_changed(http, replica):
     times = {"every": 86_400, "timezone": "Asia/Tokyo", "task": TASK}
     timing = Timing(every_ms=86_400_000, timezone="Asia/Tokyo")

@@ -62,6 +62,19 @@ async def ended(http: aiohttp.ClientSession, task_id: str) -> dict[str, Any]:
         return answer
 
 
+async def test_one_attempt_holds_for_a_task_that_came_before_any_worker(url, http):
+    @task("pay", max_attempts=1)
+    async def pay_once(_cents: int) -> None:
+        raise ConnectionError
+
+    _, submitted = await submit(http)
+
+    async with working(url, pay_once):
+        dead = await ended(http, submitted["task_id"])
+
+    assert (dead["status"], dead["deliveries"]) == ("failed", 1)
+
+
 async def test_a_submission_by_hand_has_the_options_of_its_type(
     url: str, http: aiohttp.ClientSession
 ) -> None:

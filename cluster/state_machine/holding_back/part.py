@@ -26,14 +26,16 @@ def all_streaks(state: State) -> Iterator[Streak]:
 
 def _streak_rows(state: State) -> Iterator[Row]:
     for streak in all_streaks(state):
-        yield streak.work, streak.worker, streak.failures, streak.held_ms, streak.probe_ms
+        row = streak.work, streak.worker, streak.failures, streak.held_ms, streak.probe_ms
+        yield row if streak.ends_ms is None else (*row, streak.ends_ms)
 
 
 def _load_streaks(loading: Loading, *rows: Row) -> None:
     state = loading.state
-    for work, number, failures, held_ms, probe_ms in rows:
+    for work, number, failures, held_ms, probe_ms, *ends_ms in rows:
         standing = state.of(Standings).by_work.setdefault(work, Standing())
         streak = standing.streaks[number] = Streak(work, number, failures, held_ms)
+        streak.ends_ms = ends_ms[0] if ends_ms else None
         standing.long_streaks += failures >= streaks.FAILURES_MIN
         streaks.set_probe(state, streak, probe_ms)
 
@@ -58,5 +60,5 @@ HELD_BACK = Part(
         ),
     ),
     free=None,
-    timers=(Timer(Clock.CLUSTER, streaks.next_probe_ms, streaks.allow_probe),),
+    timers=(Timer(Clock.CLUSTER, streaks.next_due_ms, streaks.act_if_due),),
 )

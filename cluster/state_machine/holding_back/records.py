@@ -8,13 +8,13 @@ from typing import Final
 from quorate.cluster.state_machine.records.workers import Work
 from quorate.cluster.state_machine.sorted_records import Ordered
 
-_by_probe: Final = attrgetter("probe_ms", "worker", "work")
+_by_due: Final = attrgetter("due_ms", "worker", "work")
 
 
 class Streak:
     """The runs of one `Work` that a worker has failed since its last success."""
 
-    __slots__ = ("failures", "held_ms", "probe_ms", "work", "worker")
+    __slots__ = ("due_ms", "ends_ms", "failures", "held_ms", "probe_ms", "work", "worker")
 
     def __init__(
         self, work: Work, worker: int, failures: int = 0, held_ms: int | None = None
@@ -25,6 +25,8 @@ class Streak:
         self.held_ms = held_ms  # The cluster time since which the worker is held back.
         # The cluster time from which a worker that is held back may get a probe; None once it may.
         self.probe_ms: int | None = None
+        self.ends_ms: int | None = None  # When the hold ends, if its last witness has left.
+        self.due_ms: int | None = None  # The earlier of these two times.
 
 
 class Standing:
@@ -46,4 +48,4 @@ class Standings:
 
     def __init__(self) -> None:
         self.by_work: dict[Work, Standing] = {}
-        self.timers: Ordered[Streak] = Ordered(_by_probe)  # The streaks that have a `probe_ms`.
+        self.timers: Ordered[Streak] = Ordered(_by_due)  # The streaks that have a `due_ms`.

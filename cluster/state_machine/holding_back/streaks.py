@@ -6,15 +6,16 @@ succeeds with the same `Work` is a *witness*. A success raises its score, a fail
 at 0 it is no longer a witness. So there is none if all workers fail alike.
 
 A worker is held back if its streak and a witness's score together are too much for chance. It then
-gets single tasks, the *probes*, at intervals that double. That ends with its first success, or with
-the last witness.
+gets single tasks, the *probes*, at intervals that double. That ends with its first success, or when
+the last witness fails too. If that one leaves instead, as for a restart, the hold lasts for another
+`LASTING_MS`, or until there is a new witness.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from quorate.base.values.rule_versions import HELD_BACK_FROM
+from quorate.base.values.rule_versions import HELD_BACK_FROM, LASTING_HOLDS_FROM
 from quorate.cluster.state_machine.holding_back.records import Standing, Standings, Streak
 from quorate.cluster.state_machine.model import WorkerStatus
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, batch_of
@@ -31,6 +32,7 @@ EVIDENCE_MIN: Final = 100
 SETTLING_MS: Final = 1_000
 PROBE_MS_MIN: Final = 1_000
 PROBE_MS_MAX: Final = 300_000
+LASTING_MS: Final = 600_000
 STANDINGS_MAX = 1_000
 
 
@@ -78,6 +80,8 @@ def succeeded(state: State, task: Task, worker_id: str | None) -> None:
         return
     _end_streak(state, standing, worker.number)
     if standing.long_streaks:
+        if not standing.witnesses:
+            _end_holds_at(state, standing, None)
         score, since_ms = standing.witnesses.get(worker.number, (0, state.now.cluster_ms))
         standing.witnesses[worker.number] = min(score + 1, SCORE_MAX), since_ms
 
@@ -92,34 +96,39 @@ def retired(state: State, worker: Worker) -> None:
     """Forget a worker that takes no more tasks."""
     for standing in list(state.of(Standings).by_work.values()):
         _end_streak(state, standing, worker.number)
-        _drop_witness(state, standing, worker)
+        _drop_witness(state, standing, worker, may_last=state.machine_version >= LASTING_HOLDS_FROM)
 
 
-def next_probe_ms(state: State) -> int | None:
-    """The cluster time from which the next worker may get a probe."""
+def next_due_ms(state: State) -> int | None:
+    """The cluster time from which the next worker may get a probe, or is no longer held back."""
     streak = state.of(Standings).timers.first
-    return None if streak is None else streak.probe_ms
+    return None if streak is None else streak.due_ms
 
 
-def allow_probe(state: State) -> bool:
-    """Let a worker whose interval is over get one task."""
+def act_if_due(state: State) -> bool:
+    """Readmit a worker whose hold is over, or let one whose interval is over get a task."""
     streak = state.of(Standings).timers.first
-    if streak is None or (streak.probe_ms or 0) > state.now.cluster_ms:
+    if streak is None or (streak.due_ms or 0) > state.now.cluster_ms:
         return False
-    set_probe(state, streak, None)
+    if streak.due_ms == streak.ends_ms:
+        readmit(state, streak)
+    else:
+        set_probe(state, streak, None)
     return True
 
 
 def set_probe(state: State, streak: Streak, probe_ms: int | None) -> None:
-    """Set `probe_ms`, and what follows from it and from `held_ms`: the timer and the group."""
+    """Set `probe_ms`, and what follows from the streak's times: the timer and the group."""
     timers, worker, work = state.of(Standings).timers, state.sessions[streak.worker], streak.work
-    if streak.probe_ms is not None:
+    if streak.due_ms is not None:
         timers.remove(streak)
     streak.probe_ms = probe_ms
+    streak.due_ms = min([ms for ms in (probe_ms, streak.ends_ms) if ms is not None], default=None)
+    if streak.due_ms is not None:
+        timers.add(streak)
     barred = [other for other in worker.barred if other != work]
     probes = [other for other in worker.probes if other != work]
     if probe_ms is not None:
-        timers.add(streak)
         barred.append(work)
     elif streak.held_ms is not None:
         probes.append(work)
@@ -169,16 +178,29 @@ def _end_streak(state: State, standing: Standing, number: int) -> None:
         del state.of(Standings).by_work[streak.work]
 
 
-def _drop_witness(state: State, standing: Standing, worker: Worker) -> None:
-    if standing.witnesses.pop(worker.number, None) is not None and not standing.witnesses:
+def _drop_witness(
+    state: State, standing: Standing, worker: Worker, *, may_last: bool = False
+) -> None:
+    if standing.witnesses.pop(worker.number, None) is None or standing.witnesses:
+        return
+    if may_last:
+        _end_holds_at(state, standing, state.now.cluster_ms + LASTING_MS)
+    else:
         for streak in standing.streaks.values():
             readmit(state, streak)
+
+
+def _end_holds_at(state: State, standing: Standing, ends_ms: int | None) -> None:
+    for streak in standing.streaks.values():
+        if streak.held_ms is not None:
+            streak.ends_ms = ends_ms
+            set_probe(state, streak, streak.probe_ms)
 
 
 def readmit(state: State, streak: Streak) -> None:
     """Give a worker such tasks as usual, if it is held back."""
     if streak.held_ms is not None:
-        streak.held_ms = None
+        streak.held_ms = streak.ends_ms = None
         set_probe(state, streak, None)
         _emit(state, "worker_readmitted", streak)
 

@@ -307,6 +307,7 @@ def worker_bytes(worker: Worker) -> int:
         *worker.types,
         *worker.tags,
         *worker.async_types,
+        *worker.once_types,
     )
     size = WORKER_BYTES + sum(map(text_bytes, words)) + text_bytes(worker.code_version)
     return size + LEASE_BYTES * len(worker.leases) + offer_bytes(worker)

@@ -82,6 +82,7 @@ class Worker:
     places: tuple[tuple[str, str], ...] = ()  # As in the last `Heartbeat`.
     reports_starts: bool = False  # See `at_most_once.py`.
     async_types: tuple[str, ...] = ()  # Sorted, and none is in `batching`: see `tasks/leases.py`.
+    once_types: tuple[str, ...] = ()  # Sorted: see `tasks/at_most_once.py`.
     # The worker's sort key in its worker group. It is set only while the worker has free slots.
     load_key: tuple[int, int, int] | None = None
     # How many leases of each batch the worker still holds, by `Item.first_token`.
@@ -106,3 +107,8 @@ class Worker:
         """Whether *type_* is one of `async_types`."""
         at = bisect_left(self.async_types, type_)
         return at < len(self.async_types) and self.async_types[at] == type_
+
+    def starts_once(self, type_: str) -> bool:
+        """Whether *type_* is one of `once_types`."""
+        at = bisect_left(self.once_types, type_)
+        return self.once_types[at : at + 1] == (type_,)

@@ -51,6 +51,8 @@ class Register(Command[Registered | Refused]):
     reports_starts: bool = field(default=False, metadata={"since": 12})
     # The types for which it has `ASYNC_SLOTS` further slots. A session without any can gain them.
     async_types: tuple[str, ...] = field(default=(), metadata={"since": 12})
+    # The types whose handlers say `max_attempts=1`: see `tasks/at_most_once.py`.
+    once_types: tuple[str, ...] = field(default=(), metadata={"since": 13})
 
 
 class Offered(NamedTuple):

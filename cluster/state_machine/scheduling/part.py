@@ -70,7 +70,7 @@ _WORKERS = Layout(
     Worker,
     last={
         2: "newest_token", 3: "ahead", 4: "takes_large", 8: "batching", 9: "is_stopping",
-        10: "ahead_timeouts", 11: "places",
+        10: "ahead_timeouts", 11: "places", 12: "async_types",
     },
     derived=("load_key", "batches", "async_leases", "riders", "barred", "probes"),
     shared=("status", "node", "queues", "types", "tags", "code_version"),
@@ -84,7 +84,9 @@ class _WithoutSession(dict[int, Worker]):
 
 def _worker_bytes(worker: Worker) -> int:
     """About the size of the fields that may be large."""
-    names = worker.types + worker.async_types + worker.queues[_QUEUES_UNCOUNTED:]
+    names = (
+        worker.types + worker.async_types + worker.once_types + worker.queues[_QUEUES_UNCOUNTED:]
+    )
     offered = len(worker.ahead) + len(worker.batching)
     # A lease's token and task id take about 50 bytes. Each offered type is counted with 255.
     return 50 * len(worker.leases) + 255 * offered + sum(map(len, names))

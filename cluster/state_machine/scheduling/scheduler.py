@@ -178,6 +178,8 @@ def _prefetch_one(state: State, worker: Worker, counts: dict[str, int]) -> bool:
         return False
     if len(worker.leases) - worker.riders >= min(slots + counts.get(sub_queue.type, 0), SLOTS_MAX):
         return False
+    if worker.once_types and worker.starts_once(sub_queue.type):  # Its lease may mark the task.
+        return False
     task = sub_queue.next_task()
     assert task is not None, "a sub-queue that is ready to be served must have a task"
     # A last attempt that needs another worker waits for a free slot, and is not overtaken there.

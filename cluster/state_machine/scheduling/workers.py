@@ -137,6 +137,7 @@ def register(state: State, command: Register) -> Registered | Refused:
         is_round_robin=command.is_round_robin and state.machine_version >= ROUND_ROBIN_FROM,
         reports_starts=command.reports_starts,
         async_types=tuple(sorted(command.async_types)),
+        once_types=tuple(sorted(command.once_types)),
     )
     _add(state, worker)
     return Registered(worker.id)

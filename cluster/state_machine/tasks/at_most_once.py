@@ -2,10 +2,12 @@
 
 It grants and ends no leases: `leases.py` does.
 
-A new task is *marked* if its submission or its type says `max_attempts=1`. It loses the mark when
-it becomes a workflow. It is not prefetched. Its lease awaits its start until the worker reports
-that, and the worker starts the handler only after the reply. For a worker that reports no starts,
-the lease is the start.
+A new task is *marked* if its submission or its type says `max_attempts=1`. One whose submission
+states no attempts is also marked by the lease of a worker whose handler says so, because the task
+may be older than the type's options, and not every worker may store them. A task loses the mark
+when it becomes a workflow. It is not prefetched. Its lease awaits its start until the worker
+reports that, and the worker starts the handler only after the reply. For a worker that reports no
+starts, the lease is the start.
 
 If a lease ends without an outcome after the start, the task fails. A result with that lease's token
 still completes the dead letter. A failed child gets no late result, because its parent has gone on.
@@ -17,8 +19,9 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.values.constants import CELERY_CANCELLED, CELERY_MESSAGE
-from quorate.base.values.new_task import LEFT_OUT_BITS, TaskSpec
+from quorate.base.values.new_task import LEFT_OUT_BITS, TaskSpec, replaceable_values
 from quorate.base.values.rule_versions import AT_MOST_ONCE_FROM, CUT_OFF_FROM
+from quorate.cluster.state_machine.memory import quota
 from quorate.cluster.state_machine.records.tasks import Task, TaskRun, is_dead_letter
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.type_options.records import OptionsByType
@@ -30,14 +33,33 @@ def marked(state: State, spec: TaskSpec) -> TaskSpec:
     """The *spec* for a new task. It must have the options of its type already."""
     if spec.policy.max_attempts != 1 or state.machine_version < AT_MOST_ONCE_FROM:
         return spec
-    # Celery's messages have one attempt because Celery retries them, and expects redeliveries.
-    if spec.type == CELERY_MESSAGE or (spec.notify and spec.notify.type == CELERY_CANCELLED):
+    if _is_of_celery(spec):
         return spec
     if spec.left_out & LEFT_OUT_BITS["max_attempts"]:
         options = state.of(OptionsByType).get(spec.type)
         if options is None or options.max_attempts != 1:
             return spec  # It is a node's default.
     return spec._replace(is_at_most_once=True)
+
+
+def mark_unless_stated(state: State, task: Task) -> None:
+    """Give one attempt to a task that was just leased to a handler with `max_attempts=1`."""
+    spec = task.spec.plain
+    is_exempt = spec.is_at_most_once or spec.has_steps or _is_of_celery(spec)
+    if spec.left_out & LEFT_OUT_BITS["max_attempts"] and not is_exempt:
+        once = spec._replace(
+            policy=spec.policy._replace(max_attempts=1),
+            submitted=spec.submitted or replaceable_values(spec),  # A repetition must match it.
+            is_at_most_once=True,
+            pauses=False,
+        )
+        quota.change_spec(state, task, once)
+
+
+def _is_of_celery(spec: TaskSpec) -> bool:
+    """Celery's messages have one attempt because Celery retries them, and expects redeliveries."""
+    is_reported = spec.notify is not None and spec.notify.type == CELERY_CANCELLED
+    return is_reported or spec.type == CELERY_MESSAGE
 
 
 def has_started(task: Task, run: TaskRun) -> bool:

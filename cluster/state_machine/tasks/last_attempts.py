@@ -14,6 +14,7 @@ from typing import Final
 
 from quorate.base.values.constants import WORKER_TAIL
 from quorate.base.values.rule_versions import LAST_ATTEMPTS_FROM
+from quorate.cluster.state_machine.holding_back.records import Standings
 from quorate.cluster.state_machine.records.ready.worker_groups import WorkerGroup
 from quorate.cluster.state_machine.records.steps import NO_ATTEMPTS, Step
 from quorate.cluster.state_machine.records.tasks import SharedSpec, Task
@@ -58,8 +59,15 @@ def shunned(state: State, task: Task) -> str | None:
 
 
 def has_other(state: State, task: Task, tail: str) -> bool:
-    """Whether an active worker, busy or not, could take a task that shuns *tail*."""
-    groups = groups_for(state, task.spec)
+    """Whether an active worker, busy or not, could take a task that shuns *tail*.
+
+    A sound worker that has just left counts too, for as long as another stays held back for it.
+    """
+    spec = task.spec
+    standing = state.of(Standings).by_work.get((spec.queue, spec.type, spec.plain.requires))
+    if standing is not None and any(streak.ends_ms for streak in standing.streaks.values()):
+        return True
+    groups = groups_for(state, spec)
     return any(may_take(each, task, tail) for group in groups for each in group.members.values())
 
 

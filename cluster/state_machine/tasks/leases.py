@@ -89,9 +89,9 @@ def grant(
         step_retries.discard_unseen(state, task, run.steps)
     if run.output is not None:
         step_output.pass_on(state, task, run, token)
-    was_cut_off = run.losses or (run.steps is not None and run.steps.was_cut_off)
-    if run.late_token is not None and state.machine_version >= STOPPING_FROM:
-        was_cut_off = True  # Its worker was lost, even if that did not count.
+    # With a late token, its worker was lost, even if that did not count.
+    was_lost = run.losses or (run.late_token is not None and state.machine_version >= STOPPING_FROM)
+    was_cut_off = was_lost or (run.steps is not None and run.steps.was_cut_off)
     if was_cut_off and state.machine_version >= THIRD_REPLAY_FROM:
         is_same_code = worker.code_version is not None and worker.code_version == run.code_version
         run.other_code_was_cut_off |= not is_same_code
@@ -105,6 +105,8 @@ def grant(
         state.bytes_used -= sizes.blob_bytes(run.progress)
         run.progress = run.progress_content_type = None
     transitions.move(state, task, PROCESSING)
+    if worker.once_types and worker.starts_once(task.spec.type):
+        at_most_once.mark_unless_stated(state, task)
     run.awaits_start = task.spec.plain.is_at_most_once and worker.reports_starts
     if task.spec.policy.timeout_ms is not None and not run.awaits_start:
         run.stepped_at_ms = min(run.stepped_at_ms, state.now.cluster_ms)

@@ -397,3 +397,7 @@ UNSEEN_CANCELS_FROM: Final = 13
 STEP_SUBMISSIONS_FROM: Final = 13
 # Force also passes through the ended children of discarded steps (`workflows/steps/family.py`).
 WHOLE_FORCE_FROM: Final = 13
+# A worker stays held back for a while after its last witness has left (`holding_back/streaks.py`).
+LASTING_HOLDS_FROM: Final = 13
+# A worker registers the types whose handlers have one attempt (`tasks/at_most_once.py`).
+ONCE_TYPES_FROM: Final = 13

@@ -10,7 +10,7 @@ from quorate.chaos.simulation.bugs.patching import constant, planted, replace, w
 from quorate.cluster.state_machine.holding_back import streaks
 from quorate.cluster.state_machine.records.tasks import Task
 from quorate.cluster.state_machine.state import State
-from quorate.cluster.state_machine.tasks import last_attempts
+from quorate.cluster.state_machine.tasks import at_most_once, last_attempts
 from tests.workloads.broken_workers import workload
 from tests.workloads.broken_workers.last_attempts import OTHER_WORKER
 
@@ -30,6 +30,19 @@ def _held_without_witness(stack: ExitStack) -> None:
 @_planted("witnesses-never-leave", "a worker is held back only while a witness is there")
 def _witnesses_never_leave(stack: ExitStack) -> None:
     replace(stack, streaks, "_drop_witness", constant(None))
+
+
+@_planted("holds-end-with-witnesses", workload.LASTS)
+def _holds_end_with_witnesses(stack: ExitStack) -> None:
+    def drop(original: Any, *args: Any, **_options: Any) -> None:
+        original(*args)
+
+    wrap(stack, streaks, "_drop_witness", drop)
+
+
+@_planted("early-tasks-retried", workload.ONCE)
+def _early_tasks_retried(stack: ExitStack) -> None:
+    replace(stack, at_most_once, "mark_unless_stated", constant(None))
 
 
 @_planted("probes-unlimited", workload.FEW_TASKS)

@@ -9,7 +9,12 @@ from functools import partial
 from itertools import count
 
 from quorate.base.values.events import Event
-from quorate.base.values.new_task import Backoff, NewTask, Policy
+from quorate.base.values.new_task import LEFT_OUT_BITS, Backoff, NewTask, Policy
+from quorate.base.values.rule_versions import (
+    LASTING_HOLDS_FROM,
+    OLDEST_SERVED_VERSION,
+    ONCE_TYPES_FROM,
+)
 from quorate.chaos.simulation.clients.clients import Client
 from quorate.chaos.simulation.faults import generators
 from quorate.chaos.simulation.history import Outcome
@@ -28,10 +33,17 @@ IS_HELD = "a worker that fails what another completes is held back"
 FEW_TASKS = "a worker that is held back gets only an occasional task"
 ALIKE = "no worker is held back unless another one succeeds"
 MENDED = "a worker is held back only until it succeeds"
+LASTS = "a worker stays held back when the last sound one leaves"
+ONCE = "a handler's one attempt holds for a task that states no attempts"
 
 QUEUE = "fleet"
 MAIL, BANK = "mail", "bank"  # The types, with which the ids begin. `BANK` fails on all workers.
-POLICIES = {MAIL: Policy(max_attempts=1), BANK: Policy(max_attempts=2, backoff=Backoff(50, 50))}
+SMS = "sms"  # It fails on all workers too. Only their handlers say that it has one attempt.
+OPTIONS = {
+    MAIL: {"policy": Policy(max_attempts=1)},
+    BANK: {"policy": Policy(max_attempts=2, backoff=Backoff(50, 50))},
+    SMS: {"policy": Policy(backoff=Backoff(50, 50)), "left_out": LEFT_OUT_BITS["max_attempts"]},
+}
 MENDED_SECONDS = 7.0
 SOUND_SECONDS = 12.0
 
@@ -46,10 +58,10 @@ class FleetUser(Client):
 
     def _submission(self, number: int, tag: str) -> Submit:
         new = partial(NewTask.of, queue=QUEUE, submitted_by=tag)
-        types = enumerate((MAIL,) * 6 + (BANK,) * 2)
+        types = enumerate((MAIL,) * 6 + (BANK,) * 2 + (SMS,))
         return Submit(
             tuple(
-                new(f"{type_}-{number}-{at}", type_, b"", "text/plain", policy=POLICIES[type_])
+                new(f"{type_}-{number}-{at}", type_, b"", "text/plain", **OPTIONS[type_])
                 for at, type_ in types
             )
         )
@@ -60,10 +72,14 @@ class SoundWorker(Client):
 
     async def run(self) -> None:
         began = self.world.now
+        while not self.has_version(OLDEST_SERVED_VERSION):
+            await self.rest(0.1)
         for number in count():
             worker_id, home = f"{self.name}-{number}", self.pick()
             register = partial(Register, worker_id, queues=(QUEUE,), types=(), tags=(), slots=4)
-            await self.write_until_known(partial(register, node=home.name), node=home)
+            once_types = (SMS,) if self.has_version(ONCE_TYPES_FROM) else ()
+            register = partial(register, node=home.name, once_types=once_types)
+            await self.write_until_known(register, node=home)
             while await self._round(worker_id, home.name, self.world.now - began):
                 if self._is_over(self.world.now - began):
                     await self.propose(Leave(worker_id))
@@ -116,7 +132,9 @@ class MendedWorker(SoundWorker):
 class HoldPromises:
     """Follows the outcomes of each worker and type in the fleet's queue."""
 
-    def __init__(self, _machine: StateMachine) -> None:
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+        self._once: set[str] = set()  # The workers whose handlers give an SMS one attempt.
         self._failures: Counter[tuple[str, str]] = Counter()  # In a row, by worker and type.
         # By worker: the times at which others have completed mails since its tenth failure.
         self._elsewhere: dict[str, dict[str, list[int]]] = {}
@@ -124,8 +142,11 @@ class HoldPromises:
         self._senders: set[str] = set()  # The connected workers that have completed a mail.
         self._leased_ms: dict[str, int] = {}
 
-    def after(self, _replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
+    def after(self, replies: Replies, events: Sequence[Event]) -> Iterator[Finding]:
         """Check the events of one log entry."""
+        sessions = (command for command, _ in replies if isinstance(command, Register))
+        self._once |= {each.worker_id for each in sessions if each.once_types}
+        held, holds_last = set(self._held), self._machine.version >= LASTING_HOLDS_FROM
         for event in events:
             worker = event.worker_id or ""
             if event.kind in ("worker_left", "worker_lost"):
@@ -134,8 +155,14 @@ class HoldPromises:
                     others.pop(worker, None)
             elif event.queue == QUEUE and worker:
                 yield from self._check_event(event, worker)
-        if self._held and not self._senders:
+        if self._held and not (self._senders or holds_last):  # No run lasts for ten minutes.
             yield ALIKE, f"{sorted(self._held)} are held back, and no other worker is left"
+        # A worker's own end, a success, or a failure of a sound worker may end a hold.
+        if holds_last and not any(event.kind in ("completed", "failed") for event in events):
+            workers = self._machine.state.tables.workers
+            for worker in held - self._held.keys():
+                if worker in workers and workers[worker].status == "active":
+                    yield LASTS, f"{worker} was readmitted without a success"
 
     def _check_event(self, event: Event, worker: str) -> Iterator[Finding]:
         type_ = (event.task_id or "").partition("-")[0]
@@ -151,6 +178,8 @@ class HoldPromises:
                 if (gap_ms := event.time_ms - self._held[worker]) < 1_000:
                     yield FEW_TASKS, f"{worker} got {event.task_id} after {gap_ms} ms"
                 self._held[worker] = event.time_ms
+        elif event.kind == "retrying" and type_ == SMS and worker in self._once:
+            yield ONCE, f"{event.task_id} will run again"
         elif event.kind == "completed":
             yield from self._check_success(event, worker)
         elif event.kind == "failed" and type_ == MAIL:

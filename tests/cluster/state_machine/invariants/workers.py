@@ -171,9 +171,9 @@ def _check_sessions(state: State) -> Iterator[str]:
 def check_held_back(state: State) -> Iterator[str]:
     active = state.groups.of_worker
     for work, standing in state.of(Standings).by_work.items():
-        is_held = any(streak.held_ms is not None for streak in standing.streaks.values())
-        if is_held and not standing.witnesses:
-            yield f"a worker is held back from {work} without a witness"
+        held = [streak for streak in standing.streaks.values() if streak.held_ms is not None]
+        if any((streak.ends_ms is None) != bool(standing.witnesses) for streak in held):
+            yield f"a hold from {work} is without a witness and an end, or has both"
         if not all(number in active for number in (*standing.streaks, *standing.witnesses)):
             yield f"the standing of {work} has a worker that is not active"
     timed = [(each.worker, each.work) for each in all_streaks(state) if each.probe_ms is not None]

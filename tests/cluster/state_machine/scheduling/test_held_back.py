@@ -161,12 +161,45 @@ def test_a_workflow_that_reaches_its_wait_is_a_success():
 
 
 @pytest.mark.parametrize("command", [Drain, Leave])
-def test_the_last_worker_is_not_held_back(command):
-    site = hold_back(fleet())
+@pytest.mark.parametrize(("version", "seconds"), [(12, 0), (NEWEST_VERSION, 600)])
+def test_it_lasts_for_ten_minutes_after_the_last_sound_worker(command, version, seconds):
+    site, waited = hold_back(fleet(version)), 0
 
     site.do(command("sound"))
+    while held_back(site):
+        site.machine, waited = copy_of(site.machine), waited + 50
+        site.run(50, step=50)
 
-    assert (held_back(site), len(tasks_of(site, "x"))) == ((), 1)
+    assert (waited, len(tasks_of(site, "x"))) == (seconds, 1)
+
+
+def test_a_sound_worker_that_returns_in_time_keeps_it_going():
+    site = hold_back(fleet())
+    site.do(Leave("sound"))
+    site.worker("returned", slots=1)
+
+    complete(site, "returned")
+    site.run(610, step=10)
+
+    assert held_back(site) == ("mail",)
+
+
+@pytest.mark.parametrize(("returns", "status"), [(True, "completed"), (False, "failed")])
+def test_a_last_attempt_waits_while_the_sound_worker_is_away(returns, status):
+    site = hold_back(fleet())
+    site.handler = lambda _, worker: DOWN if worker == "x" else 0
+    site.run(20, step=10)
+    site.do(Leave("sound"))
+    (task_id,) = site.submit(max_attempts=2)
+
+    site.run(590, step=59)
+    task = site.tables.tasks[task_id]
+    assert (task.status, task.run.attempts) == ("pending", 1)
+    if returns:
+        site.worker("returned")
+    site.run(10, step=10)
+
+    assert task.status == status
 
 
 def test_it_ends_when_the_others_begin_to_fail_too():

@@ -69,6 +69,31 @@ def test_only_a_submission_or_a_type_marks_a_task(driver, options, of_type, is_m
     assert driver.submit("a", **options).tasks[0].is_duplicate
 
 
+@pytest.mark.parametrize(
+    ("options", "is_marked"),
+    [
+        ({"max_attempts": 4, "left_out": LEFT_OUT}, True),
+        ({"max_attempts": 4}, False),
+        ({"max_attempts": 4, "left_out": LEFT_OUT, "type": "other"}, False),
+        ({"max_attempts": 1, "left_out": LEFT_OUT, "type": "celery.message"}, False),
+    ],
+)
+def test_the_lease_of_a_handler_with_one_attempt_marks_a_task_that_states_none(
+    driver, options, is_marked
+):
+    driver.submit("a", **options)
+    driver.worker(once_types=("celery.message", "t"))
+    driver.machine = copy_of(driver.machine)
+    (lease,) = driver.leases()
+
+    driver.do(Leave("w"))
+
+    assert (lease.is_at_most_once, driver.status("a")) == (
+        (True, "failed") if is_marked else (False, "pending")
+    )
+    assert driver.submit("a", **options).tasks[0].is_duplicate
+
+
 def test_a_task_from_before_the_upgrade_still_runs_again():
     driver = leased(Driver(AT_MOST_ONCE_FROM - 1), reports_starts=False)
     driver.do(RaiseVersion(AT_MOST_ONCE_FROM))
@@ -152,10 +177,13 @@ def test_the_timeout_counts_from_the_first_report_of_the_start(driver):
     assert driver.complete("a").refusal is Refusal.LEASE_LOST
 
 
-def test_the_task_is_not_prefetched(driver):
-    driver.register()
+@pytest.mark.parametrize(
+    ("options", "once_types"), [({"max_attempts": 1}, ()), ({"left_out": LEFT_OUT}, ("t",))]
+)
+def test_the_task_is_not_prefetched(driver, options, once_types):
+    driver.register(once_types=once_types)
     driver.do(Offer("w", 1, 1, is_standing=True, ahead=(("t", 5),)))
-    driver.submit("a", "b", "c", max_attempts=1)
+    driver.submit("a", "b", "c", **options)
 
     driver.complete("a")
 
