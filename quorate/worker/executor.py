@@ -41,6 +41,7 @@ from quorate.worker.outcomes import (
 from quorate.worker.processes.process_pool import Processes
 from quorate.worker.readings import ambiguities
 from quorate.worker.resources import Resource
+from quorate.worker.runs.busy_pools import completions, excused
 from quorate.worker.runs.calling import Unfinished, on_loop, on_thread, unless_stalled, with_steps
 from quorate.worker.runs.contexts import Reporter, RunListener, context_of
 from quorate.worker.runs.failed_runs import after_failure_record, log_failed, log_stop
@@ -121,6 +122,7 @@ class HandlerRun:
         self._reporter = reporter = Reporter(self._loop, listener, lease)
         self._work: asyncio.Future[Any] | None = None
         self.context = context_of(lease, reporter, resources, output)
+        self._completed_before = completions[self.context.type]
         self.context._source = self
         self.context._secrets = secrets = RunSecrets()
         self._variables.run(current_run.set, self.context)
@@ -204,6 +206,7 @@ class HandlerRun:
             if output is not None and not output.close_if_empty():
                 return False
             self.context._source, self._thread, self._work = ENDED, None, None
+            completions[self.context.type] += 1
             threads.keep(thread, self.context)
             threads.on_completed(self.context.lease_token, result)
         return True
@@ -485,6 +488,7 @@ class HandlerRun:
         self.context._source, self._work = ENDED, None
         if outcome is STOPPED and self.context.cancelled.reason == "timeout":
             outcome = TIMED_OUT
+        completions[self.context.type] += type(outcome) is Completed
         if self._activity is not None and self._steps is not None:
             self._activity.close()
             self._activity = None
@@ -549,6 +553,9 @@ class HandlerRun:
         advises = self.context.parent is None
         failed = judge_start(self._lease, variables.run(failure, error, advises=advises))
         failed = self._with_cause(failed, error)
+        # Steps and batches count their own attempts, and a process has only one run at a time.
+        if self._link is None and not (self._handler.batching or self._handler.in_process):
+            failed = excused(failed, error, self.context, self._completed_before)
         variables.run(log_failed, self._lease, self.context, failed, error)
         after_failure_record(partial(free_variables, error))
         return failed
