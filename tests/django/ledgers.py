@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
@@ -40,6 +41,22 @@ class Server(ExitStack):
         self.enter_context(serving(self._data, self._port, "--fsync=off"))
         url = f"postgresql://test@127.0.0.1:{self._port}/postgres"
         self.connection = self.enter_context(psycopg.connect(url, autocommit=True))
+
+    @contextmanager
+    def silent(self):
+        """Answer no new connection. Yields a function that counts those that wait."""
+        pid = int(Path(self._data, "postmaster.pid").read_text().split()[0])
+
+        def count_waiting():
+            rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+            listening = (f"0100007F:{self._port:04X}", "0A")
+            return sum(int(row[4][-8:], 16) for row in rows if (row[1], row[3]) == listening)
+
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield count_waiting
+        finally:
+            os.kill(pid, signal.SIGCONT)
 
     def count_others(self):
         return self.connection.execute(SESSIONS).fetchone()[0] - 1

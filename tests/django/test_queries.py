@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.django.ledgers import WAITING, server  # noqa: F401 - One is a fixture.
+from tests.django.ledgers import WAITING, server, working  # noqa: F401 - One is a fixture.
 from tests.django.test_sessions import by_default, pgbouncer
 from tests.waiting import until
 
@@ -88,6 +88,21 @@ class TestDirect:
 
             waited = "SELECT FROM pg_locks WHERE now() - waitstart > '3 s'"
             until(lambda: server.connection.execute(waited).rowcount)
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_a_silent_server_does_not_freeze_the_worker(server, driver):
+    with working(server.settings, slots=2, driver=driver) as ledger:
+        handle = ledger.start("plain", SLOW)
+        until(lambda: sleepers(server))
+
+        with server.silent() as count_waiting:
+            handle.cancel()
+            until(count_waiting)
+            assert ledger.start("without_database").result(timeout=20) == "answered"
+
+        assert handle.ended(timeout=60)["status"] == "cancelled"
+        until(lambda: not sleepers(server))
 
 
 @pytest.mark.parametrize(("kind", "mode"), [("plain", "transaction"), ("in_process", "session")])

@@ -205,3 +205,8 @@ def compensating(statement, compensation):
         context.step("do", sql, statement).using(max_attempts=1).result()
     finally:
         context.step("undo", sql, compensation).result()
+
+
+@task
+def without_database():
+    return "answered"
