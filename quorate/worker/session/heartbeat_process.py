@@ -190,6 +190,7 @@ class HeartbeatLoop:
     def _end_session(self, *refusal: str) -> None:
         session, self._session = self._session, None
         self._ask_at = self._beat_at = math.inf
+        self._is_reported_stuck = False  # The worker's late answer must not cause a heartbeat.
         self._notify("over", session["worker_id"], *refusal)
 
     def _body(self, session: Any) -> dict[str, object]:

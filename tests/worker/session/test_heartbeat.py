@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import mmap
 import os
 import signal
+import socket
 import sys
 import time
 from collections.abc import AsyncIterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -19,11 +24,14 @@ from quorate import BlockingClient
 from quorate.base.errors import Overloaded
 from quorate.base.timeouts import PROPOSE_TIMEOUT_SECONDS
 from quorate.client.client import Client
+from quorate.client.credentials import Credentials
 from quorate.cluster.replication.admission import Backlog
 from quorate.cluster.settings import ReplicaSettings
 from quorate.cluster.state_machine.registry import Traffic
+from quorate.protocol.wire.ids import new_id
 from quorate.testing.cluster import MemoryCluster
 from quorate.worker.session.heartbeat import Beat, HeartbeatSender
+from quorate.worker.session.heartbeat_process import HeartbeatLoop
 from tests.cluster.state_machine.forms import sources_only
 from tests.waiting import wait_until
 from tests.worker.working import heartbeat_processes
@@ -165,6 +173,22 @@ def test_a_heartbeat_is_waited_for_until_its_node_gives_up_and_another_can_be_as
 
     assert beat.answer_seconds > PROPOSE_TIMEOUT_SECONDS
     assert beat.interval_seconds + beat.answer_seconds < lease_seconds
+
+
+def test_a_worker_that_was_stuck_may_answer_after_the_end_of_its_session(quorate_cluster):
+    ours, theirs = socket.socketpair()
+    session = {"worker_id": new_id(), "urls": [quorate_cluster.url], "cluster_id": "", "slots": 1}
+    session |= {"interval_seconds": INTERVAL_SECONDS, "answer_seconds": END_SECONDS}
+    session |= {"overrun_seconds": 0, "credentials": asdict(Credentials())}
+    beats = HeartbeatLoop(theirs, mmap.mmap(-1, 8), worker_pid=None)
+    with theirs, ThreadPoolExecutor() as threads, ours, ours.makefile("rw") as link:
+        running = threads.submit(beats.run)
+        print(json.dumps(session), file=link, flush=True)
+        assert [json.loads(link.readline())[0] for _ in range(2)] == ["ask", "over"]
+
+        print(json.dumps({"blocked_slots": 0}), file=link, flush=True)
+
+    assert running.exception() is None
 
 
 @pytest.mark.slow
