@@ -33,7 +33,7 @@ def marked(state: State, spec: TaskSpec) -> TaskSpec:
     """The *spec* for a new task. It must have the options of its type already."""
     if spec.policy.max_attempts != 1 or state.machine_version < AT_MOST_ONCE_FROM:
         return spec
-    if _is_of_celery(spec):
+    if is_of_celery(spec):
         return spec
     if spec.left_out & LEFT_OUT_BITS["max_attempts"]:
         options = state.of(OptionsByType).get(spec.type)
@@ -45,7 +45,7 @@ def marked(state: State, spec: TaskSpec) -> TaskSpec:
 def mark_unless_stated(state: State, task: Task) -> None:
     """Give one attempt to a task that was just leased to a handler with `max_attempts=1`."""
     spec = task.spec.plain
-    is_exempt = spec.is_at_most_once or spec.has_steps or _is_of_celery(spec)
+    is_exempt = spec.is_at_most_once or spec.has_steps or is_of_celery(spec)
     if spec.left_out & LEFT_OUT_BITS["max_attempts"] and not is_exempt:
         once = spec._replace(
             policy=spec.policy._replace(max_attempts=1),
@@ -56,7 +56,7 @@ def mark_unless_stated(state: State, task: Task) -> None:
         quota.change_spec(state, task, once)
 
 
-def _is_of_celery(spec: TaskSpec) -> bool:
+def is_of_celery(spec: TaskSpec) -> bool:
     """Celery's messages have one attempt because Celery retries them, and expects redeliveries."""
     is_reported = spec.notify is not None and spec.notify.type == CELERY_CANCELLED
     return is_reported or spec.type == CELERY_MESSAGE

@@ -40,6 +40,7 @@ from quorate.cluster.state_machine.registry import UPKEEP, handles
 from quorate.cluster.state_machine.scope import of_task
 from quorate.cluster.state_machine.state import State
 from quorate.cluster.state_machine.tasks import (
+    at_most_once,
     exceptions,
     leases,
     outcomes,
@@ -445,7 +446,8 @@ def _forget_progress(state: State, run: TaskRun) -> None:
 
 
 def _forget_work(state: State, task: Task, run: TaskRun) -> None:
-    if state.machine_version < KEPT_CHECKPOINTS_FROM:
+    # The progress of Celery's message says that it has started, and so must not start again.
+    if state.machine_version < KEPT_CHECKPOINTS_FROM or at_most_once.is_of_celery(task.spec.plain):
         _forget_progress(state, run)
     state.bytes_used -= sizes.stream_bytes(run.output) + sizes.stream_bytes(run.logs)
     state.disk.bytes_used -= disk_use.stream_bytes(run.output) + disk_use.stream_bytes(run.logs)

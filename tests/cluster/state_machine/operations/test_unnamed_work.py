@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.values.new_task import Notify
 from quorate.cluster.state_machine.commands import Refusal
 from quorate.cluster.state_machine.operations.records import Operations
 from quorate.cluster.state_machine.scheduling.commands import Leave
@@ -35,6 +36,18 @@ def test_a_checkpoint_stays_unless_the_resume_is_from_the_start(block_rows, from
     driver.then(replace(PLAIN, from_start=from_start))
 
     assert (driver.status("a"), driver.task("a").progress) == ("pending", checkpoint)
+
+
+def test_a_resumed_message_of_celery_no_longer_counts_as_started():
+    driver = Clerk()
+    driver.put("a", max_attempts=1, notify=Notify("celery.cancelled", ("cancelled",)))
+    token = driver.start("a").token
+    driver.do(Report("a", token, b'"started"', "json"))
+    driver.fail("a", token)
+
+    driver.then(PLAIN)
+
+    assert (driver.status("a"), driver.task("a").progress) == ("pending", None)
 
 
 def test_the_released_rules_resume_a_task_that_was_cut_off_from_its_start():
