@@ -10,8 +10,9 @@ import sys
 import threading
 from pathlib import Path
 
-from quorate import Handler, Worker, WorkerSettings
+from quorate import BlockingClient, Context, Handler, Worker, WorkerSettings
 from tests.testing.crashes import pairs
+from tests.waiting import until
 
 HANDLERS = [each for each in vars(pairs).values() if isinstance(each, Handler)]
 PROPERTIES = ("task_id", "step_key")
@@ -31,10 +32,18 @@ def place_of(frame, event):
     return None
 
 
+def die():
+    if (context := Context.current()) and context.type == pairs.follow_up.name:
+        # The kill must not hit its submitter too.
+        with BlockingClient() as client:
+            until(lambda: len(list(client.tasks(status="processing"))) == 1)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
 def trace_call(frame, event, _argument):
     """No line of `pairs.py` has more than two calls, so the point is after the first."""
     if event == "return" and frame.f_code.co_name not in PROPERTIES:
-        os.kill(os.getpid(), signal.SIGKILL)
+        die()
     return trace_call
 
 
@@ -46,7 +55,7 @@ def trace(frame, event, _argument):
     if frame.f_code.co_filename != pairs.__file__ and "completed" not in frame.f_code.co_name:
         return None
     if place_of(frame, event) == sys.argv[1]:
-        os.kill(os.getpid(), signal.SIGKILL)
+        die()
     return trace
 
 
