@@ -6,18 +6,17 @@ It stops no later query, because that may belong to a cleanup, and no query of a
 from __future__ import annotations
 
 import asyncio
-import ctypes
-import os
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from types import ModuleType
 from typing import Any
 
 from django.db import OperationalError
 from django.db.backends.signals import connection_created
 
+from quorate.base.system.libpq import cancel_query
+from quorate.base.system.support import IS_POSIX
 from quorate.worker.cancellation import Cancellation, after_interrupt
 from quorate.worker.context import Context
 from quorate.worker.steps import adapters
@@ -29,8 +28,6 @@ _WATCH_CLIENT = (
     " WHERE pg_backend_pid() = %s"
     " AND current_setting('client_connection_check_interval', true) = '0'"
 )
-
-_ERROR_BYTES = 256  # As libpq recommends.
 
 _running: dict[_Query, Cancellation] = {}
 
@@ -103,17 +100,9 @@ def _cancel(driver: Any) -> None:
     psycopg = sys.modules["psycopg" if is_third else "psycopg2"]
     if hasattr(driver, "cancel_safe") and psycopg.capabilities.has_cancel_safe():
         driver.cancel_safe()
-    elif os.name == "nt" or (is_third and psycopg.pq.__impl__ == "python"):
+    elif not IS_POSIX or (is_third and psycopg.pq.__impl__ == "python"):
         driver.cancel()  # On Windows, a module does not offer the functions of its libraries.
     elif is_third:
-        _call_libpq(sys.modules[type(driver.pgconn).__module__], driver.pgconn.pgconn_ptr)
+        cancel_query(sys.modules[type(driver.pgconn).__module__], driver.pgconn.pgconn_ptr)
     else:
-        _call_libpq(psycopg._psycopg, driver.pgconn_ptr)
-
-
-def _call_libpq(extension: ModuleType, connection: int) -> None:
-    libpq = ctypes.CDLL(extension.__file__)
-    libpq.PQgetCancel.restype = ctypes.c_void_p
-    request = ctypes.c_void_p(libpq.PQgetCancel(ctypes.c_void_p(connection)))
-    libpq.PQcancel(request, ctypes.create_string_buffer(_ERROR_BYTES), _ERROR_BYTES)
-    libpq.PQfreeCancel(request)
+        cancel_query(psycopg._psycopg, driver.pgconn_ptr)

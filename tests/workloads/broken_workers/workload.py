@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import count
+from typing import Any
 
 from quorate.base.values.events import Event
 from quorate.base.values.new_task import LEFT_OUT_BITS, Backoff, NewTask, Policy
@@ -39,7 +40,7 @@ ONCE = "a handler's one attempt holds for a task that states no attempts"
 QUEUE = "fleet"
 MAIL, BANK = "mail", "bank"  # The types, with which the ids begin. `BANK` fails on all workers.
 SMS = "sms"  # It fails on all workers too. Only their handlers say that it has one attempt.
-OPTIONS = {
+OPTIONS: dict[str, dict[str, Any]] = {
     MAIL: {"policy": Policy(max_attempts=1)},
     BANK: {"policy": Policy(max_attempts=2, backoff=Backoff(50, 50))},
     SMS: {"policy": Policy(backoff=Backoff(50, 50)), "left_out": LEFT_OUT_BITS["max_attempts"]},
