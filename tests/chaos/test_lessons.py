@@ -36,8 +36,8 @@ SHOWN_BY = {
     r"(?s:.*)\1 votes for (?!\3)node\d in term \2\.",
     "no-pre-vote": r"connection .* breaks\n node\d becomes a candidate",
     "no-stickiness": r"connection .* breaks\nPre-vote: would .*\nPre-vote: I would vote for you",
-    "skip-the-fsync": r"(node\d) loses power(?s:.*)\1 starts with term (\d+), .* gone down with"
-    r" term (?!\2,)(?s:.*)BROKEN",
+    "skip-the-fsync": r"(node\d) loses power(?s:.*)(\1 starts with term (\d+), .* gone down with"
+    r" term (?!\3,)(?s:.*)BROKEN|BROKEN .*\1: contains a snapshot but no log)",
 }
 # The lessons with steps by hand, and something that these steps print.
 BY_HAND = {
