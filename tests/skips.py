@@ -25,6 +25,9 @@ ALLOWED = {
     "compiled code cannot be patched or inspected": "the interpreted parts",
     "eager tasks are newer": "the part python-3.15",
     "this kernel has no netem": "the part docker on another host; `chaos` delays local links",
+    "the machine was not compiled when Quorate was installed, or differs now": "python-3.14-wheel",
+    "MCP needs `fastmcp`, from an optional dependency that is not installed: No module named"
+    " 'fastmcp'": "none: install it, and run Pydantic AI's conformance cases",
     "PyTorch takes gigabytes": "none: install it, and run the test, if you change models.md",
 }
 

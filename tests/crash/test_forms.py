@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report, skip_out_loud
+from tests.crash.conftest import SNAPSHOTS_OFTEN, MakeNodes, Report
 from tests.crash.ledger import Ledger
 
 pytestmark = pytest.mark.faults
@@ -44,7 +44,7 @@ async def test_both_forms_come_to_the_same_states_and_read_each_other_s_snapshot
     make_nodes: MakeNodes, seed: int, report: Report
 ) -> None:
     if not is_compiled_elsewhere():
-        skip_out_loud("the machine was not compiled when Quorate was installed, or differs now")
+        pytest.skip("the machine was not compiled when Quorate was installed, or differs now")
     nodes = make_nodes(**SNAPSHOTS_OFTEN)
     nodes.interpreted.add("node1")
     ledger = Ledger(nodes, seed=seed)
