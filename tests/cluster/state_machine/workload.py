@@ -581,7 +581,6 @@ def register(rng: random.Random, worker_id: str, rules: int) -> Register:
     later["replay"] = min(slots, max(1, rules - 3))
     later["reports_starts"] = rules >= 12 and slots % 2 == 0
     later["async_types"] = ("mail",) if rules >= 12 and slots == 3 else ()
-    later["once_types"] = ("sum",) if rules >= 13 and slots == 2 else ()
     return Register(worker_id, worker_id, QUEUES, types, tags, slots, node, **later)
 
 
