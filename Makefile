@@ -30,7 +30,7 @@ test: $(VENV)/.for-development ## Run the quick tests, in about a minute
 	@$(check) quick $(CHECK_FLAGS)
 
 test-slow: ## Run the rest of the gate in .venv, or PARTS='celery django'
-test-long: ## Run everything else, in 90 minutes, or PARTS='cover planted-bugs'; RESUME=1 continues
+test-long: ## Run everything else, in about two hours, or PARTS='cover planted-bugs'; RESUME=1 continues
 test-systems: ## Run the tests on Wine, an imitation of macOS and a real kubelet
 test-slow test-long test-systems: test-%: $(VENV)/.for-development
 	@scripts/install-programs '$(VENV)' $*
